@@ -13,6 +13,7 @@ mod member;
 mod paths;
 mod ports;
 mod process;
+mod seed;
 mod server;
 mod small_disk;
 
@@ -25,5 +26,6 @@ pub use paths::{binary, cached, etcd_path, quorate_path, repository, target_tmpd
 pub use ports::{Port, free_address, free_port};
 pub use process::{Process, TIMEOUT};
 pub use quorate_harness::member_flags;
+pub use seed::{is_long_run, seed};
 pub use server::Server;
 pub use small_disk::{SmallDisk, isolate_mounts};

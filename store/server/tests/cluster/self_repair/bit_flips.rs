@@ -84,14 +84,13 @@ async fn trial(start: fn(&mut Member), rng: &mut ChaCha8Rng) -> Outcome {
 
 #[tokio::test]
 async fn a_follower_serves_correct_data_after_any_bit_flip() {
-    let is_long = std::env::var_os("QUORATE_TEST_LONG").is_some();
-    let seed =
-        std::env::var("QUORATE_SEED").map_or(if is_long { rand::random() } else { 1 }, |text| text.parse().unwrap());
-    println!("seed {seed}");
+    let (is_long, seed) = (quorate_testkit::is_long_run(), quorate_testkit::seed());
     let (mut rng, mut of_quorate, mut of_etcd) = (ChaCha8Rng::seed_from_u64(seed), Vec::new(), Vec::new());
     for _ in 0..if is_long { LONG_TRIALS } else { 1 } {
         of_quorate.push(trial(Member::start, &mut rng).await);
-        of_etcd.push(trial(|member| member.start_etcd(&[]), &mut rng).await);
+        if is_long {
+            of_etcd.push(trial(|member| member.start_etcd(&[]), &mut rng).await);
+        }
     }
     let summary = |outcomes: &[Outcome]| {
         let [correct, unavailable, wrong] = [Outcome::Correct, Outcome::Unavailable, Outcome::Wrong]

@@ -139,9 +139,7 @@ async fn until_scrubbed(member: &mut Member) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn one_corrupt_member_of_three_heals_without_a_command() {
     let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
-    let is_long = std::env::var_os("QUORATE_TEST_LONG").is_some();
-    let seed = number("QUORATE_SEED").unwrap_or(if is_long { rand::random() } else { 1 });
-    println!("seed {seed}");
+    let (is_long, seed) = (quorate_testkit::is_long_run(), quorate_testkit::seed());
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let mut cases = Vec::new();
     for (kind, fault) in Kind::ALL.into_iter().flat_map(|kind| Fault::ALL.map(|fault| (kind, fault))) {

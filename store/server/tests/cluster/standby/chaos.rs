@@ -90,9 +90,7 @@ async fn until_promoted(member: &Member, request: PromoteRequest) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn random_switches_failovers_and_rejoins_lose_no_write_and_grant_no_lock_twice() {
     let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
-    let is_long = std::env::var_os("QUORATE_TEST_LONG").is_some();
-    let seed = number("QUORATE_SEED").unwrap_or(if is_long { rand::random() } else { 1 });
-    println!("seed {seed}");
+    let (is_long, seed) = (quorate_testkit::is_long_run(), quorate_testkit::seed());
     let (mut rng, dir, ledger) =
         (ChaCha8Rng::seed_from_u64(seed), tempfile::tempdir().unwrap(), Arc::new(Ledger::default()));
     let (dir, mut first) = (dir.path(), quorate(dir.path(), 3).await);

@@ -9,9 +9,7 @@ fn on_a_small_volume(bytes: u64, test: impl FnOnce(&Path) + Send) {
     let path = directory.path();
     std::thread::scope(|scope| {
         let body = || {
-            nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNS).expect("mounting needs root");
-            let none = None::<&str>;
-            mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none).unwrap();
+            quorate_testkit::isolate_mounts();
             let options = format!("size={bytes}");
             mount(Some("tmpfs"), path, Some("tmpfs"), MsFlags::empty(), Some(options.as_str())).unwrap();
             test(path);
