@@ -83,17 +83,28 @@ impl Leader<'_> {
     pub(super) async fn await_users_at(&self, revision: i64) -> Result<(), Error> {
         let deadline = Instant::now() + USERS_TIMEOUT;
         let has_managed_users = || self.store.auth().users().any(|name| name.starts_with(MANAGED_USER_PREFIX));
+        let own_hash = || users_hash(&self.store.auth());
+        let mut source_hash = None;
         while has_managed_users() && !standby::group(&self.role().state).denied {
             // Replication must not depend on the source's quorum, or a failover would lose more.
             let request = DescribeRequest { serializable: true, ..Default::default() };
-            let Some(info) = self.source.describe(request).await? else { break };
-            let has_changed = info.users_hash != users_hash(&self.store.auth());
-            match (info.revision < revision, Instant::now() >= deadline) {
-                (false, _) if !has_changed => break,
-                (false, true) => return self.step(Step::Denied(true)).await,
-                (false, false) => self.users_changed.notify_one(),
-                (true, true) => return Err(SourceError::Lost("its member lags".to_owned()).into()),
-                (true, false) => {}
+            match self.source.describe(request).await {
+                Ok(None) => break,
+                Ok(Some(info)) if info.revision >= revision => {
+                    if source_hash.replace(info.users_hash).is_none() && info.users_hash != own_hash() {
+                        tracing::info!(revision, "the source's users have changed; replication waits for their copy");
+                    }
+                }
+                Err(error) if source_hash.is_none() => return Err(error.into()),
+                // The member lags, or the source has failed since it reported the change.
+                Ok(Some(_)) | Err(_) => {}
+            }
+            match (source_hash, Instant::now() >= deadline) {
+                (Some(hash), _) if hash == own_hash() => break,
+                (Some(_), true) => return self.step(Step::Denied(true)).await,
+                (Some(_), false) => self.users_changed.notify_one(),
+                (None, true) => return Err(SourceError::Lost("its member lags".to_owned()).into()),
+                (None, false) => {}
             }
             tokio::time::sleep(USERS_POLL_INTERVAL).await;
         }

@@ -155,8 +155,11 @@ async fn a_standby_with_managed_users_applies_what_a_source_without_a_quorum_has
 async fn a_standby_that_cannot_copy_a_revocation_closes_before_it_applies_a_later_write() {
     let dir = tempfile::tempdir().unwrap();
     let (copy, source) = standby_with_a_received_write(dir.path(), true, 1).await;
+    // With default timeouts, the member that reported the change loses its leader and rejects further calls before the standby closes.
+    copy.until_logged("the source's users have changed").await;
+    source[0].pause();
     until(&copy, |state| state.group.as_ref().is_some_and(|group| group.denied)).await;
-    source[1].resume();
+    source.iter().for_each(Member::resume);
     copy.until(|_| try_ctl(dir.path(), &copy, "get later --consistency=s").1.contains("later\nv")).await;
     assert!(!ctl(dir.path(), &copy, "user list").contains("app"));
 }
