@@ -50,8 +50,7 @@ async fn respond(State(memory): State<Arc<Memory>>, method: Method, uri: Uri, bo
     }
 }
 
-/// Returns the number of requests in the second half of an idle hour, and the reason of the condition `kind`.
-async fn of_half_an_hour(change: impl FnOnce(&mut Value), kind: &str) -> (u32, String) {
+fn operator_of(change: impl FnOnce(&mut Value)) -> (Arc<Memory>, Arc<Shared>) {
     let mut object = json!({
         "apiVersion": "quorate.io/v1alpha1", "kind": "QuorateCluster",
         "metadata": {
@@ -66,6 +65,12 @@ async fn of_half_an_hour(change: impl FnOnce(&mut Value), kind: &str) -> (u32, S
     let (client, platform) = (Client::new(server, "team"), Platform::default());
     let shared = Shared::new(client, platform, Arc::default(), "counted", OwnLease::unlimited());
     shared.open_requests.note(None, watcher::Event::InitDone);
+    (memory, shared)
+}
+
+/// Returns the number of requests in the second half of an idle hour, and the reason of the condition `kind`.
+async fn of_half_an_hour(change: impl FnOnce(&mut Value), kind: &str) -> (u32, String) {
+    let (memory, shared) = operator_of(change);
     let (start, mut passed, mut before) = (Instant::now(), Duration::ZERO, 0);
     while passed < Duration::from_secs(3_600) {
         if passed < Duration::from_secs(1_800) {
@@ -118,4 +123,23 @@ async fn long_idle_cluster_is_rarely_read_in_full() {
     let (requests, reason) = of_half_an_hour(paused, "Paused").await;
     assert_eq!(reason, "Annotation");
     assert!(requests <= 30 * WATCHED_REQUESTS_A_MINUTE_MAX, "{requests} requests in half an hour");
+}
+
+#[tokio::test]
+async fn edit_is_noticed_although_a_status_write_has_returned_its_resource_version() {
+    let (memory, shared) = operator_of(|object| object["spec"]["hibernated"] = json!(true));
+    let start = Instant::now();
+    let requests_at = async |seconds| {
+        let object = serde_json::from_value(memory.object.lock().unwrap().clone()).unwrap();
+        reconcile_until_idle(&object, &shared, start + Duration::from_secs(seconds)).await.unwrap();
+        memory.requests.swap(0, Ordering::Relaxed)
+    };
+    for (seconds, field, value) in [(600, "generation", json!(2)), (1_200, "annotations", json!({"a": "b"}))] {
+        for earlier in [500, 400, 300, 0] {
+            requests_at(seconds - earlier).await;
+        }
+        assert_eq!(requests_at(seconds).await, 0, "the cluster is idle");
+        memory.object.lock().unwrap()["metadata"][field] = value;
+        assert!(requests_at(seconds).await > 0, "{field}");
+    }
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use kube::ResourceExt as _;
+use kube::api::ObjectMeta;
 use tokio::time::Instant;
 
 use crate::crd::{QuorateCluster, QuorateClusterStatus};
@@ -232,11 +233,19 @@ async fn read_unwatched(shared: &Shared, known: &Known, status: &QuorateClusterS
     Some(())
 }
 
+/// The resource version does not show every edit: the one that a status write returns also covers an edit since the object was read.
+fn is_edited(read: &ObjectMeta, now: &ObjectMeta) -> bool {
+    (read.generation, &read.annotations, &read.labels) != (now.generation, &now.annotations, &now.labels)
+}
+
 /// Polls the members of an idle cluster, and returns the delay until the next poll. `None` if a full read is needed,
 /// because it is due or the members report something new.
 pub(super) async fn poll_idle(shared: &Shared, trigger: &Trigger, cluster: &str, at: Instant) -> Option<Duration> {
     let version = trigger.resource_version().unwrap_or_default();
     let known = trigger.uid().and_then(|uid| shared.clusters.known(&uid))?;
+    if is_edited(&known.object.metadata, &trigger.metadata) {
+        return None;
+    }
     let has_to_read = !shared.idle.lasts(cluster, &version, at);
     if has_to_read && !shared.idle.is_watched(cluster, &version, at) {
         return None;
