@@ -14,8 +14,10 @@ use quorate_fixtures::Error;
 use quorate_fixtures::world::World;
 use serde_json::json;
 
-/// The duration of the lease: long enough to be renewed on a machine that another scenario keeps busy, and short enough to wait for twice.
-const LEASE_SECONDS: &str = "20";
+/// An operator exits if a busy machine stalls the API server for two thirds of its lease.
+const LEASE_SECONDS: &str = "60";
+/// For the operator that is paused as soon as it leads.
+const SHORT_LEASE_SECONDS: &str = "20";
 const LEASE: &str = "e2e-operators";
 
 pub async fn rivals(world: &World) -> Outcome {
@@ -23,9 +25,9 @@ pub async fn rivals(world: &World) -> Outcome {
 }
 
 async fn compete(world: &World) -> Outcome {
-    let mut first = Operator::start(world, "first")?;
+    let mut first = Operator::start(world, "first", LEASE_SECONDS)?;
     world.await_until("the first operator leading", async || Ok(holder(world).await? == "first")).await?;
-    let mut second = Operator::start(world, "second")?;
+    let mut second = Operator::start(world, "second", SHORT_LEASE_SECONDS)?;
     second.await_log(world, "another replica leads").await?;
 
     // Only one operator acts.
@@ -54,7 +56,7 @@ async fn compete(world: &World) -> Outcome {
     // The second operator is killed, and a third one takes over.
     second.signal(Signal::SIGKILL)?;
     assert_eq!(second.wait(world).await?.signal(), Some(9));
-    let mut third = Operator::start(world, "third")?;
+    let mut third = Operator::start(world, "third", LEASE_SECONDS)?;
     world.await_ready("main", 1).await?;
     assert_eq!(holder(world).await?, "third");
     // An operator that shuts down gracefully releases the lease immediately.
@@ -77,7 +79,7 @@ struct Operator {
 }
 
 impl Operator {
-    fn start(world: &World, identity: &str) -> Result<Self, Error> {
+    fn start(world: &World, identity: &str, lease_seconds: &str) -> Result<Self, Error> {
         let program = workspace_program("quorate-operator")?;
         let layout = world.cluster.layout();
         let (log, kubeconfig) = (layout.log(&format!("operator-{identity}")), layout.pki("admin.kubeconfig"));
@@ -86,7 +88,7 @@ impl Operator {
             let mut command = Command::new(&program);
             command
                 .args(["--identity", identity, "--lease-namespace", "default", "--lease-name", LEASE])
-                .args(["--lease-seconds", LEASE_SECONDS, "--metrics-address", "0.0.0.0:0"])
+                .args(["--lease-seconds", lease_seconds, "--metrics-address", "0.0.0.0:0"])
                 .args(["--namespaces", "default"])
                 .env("KUBECONFIG", &kubeconfig)
                 .stdin(Stdio::null())
@@ -117,8 +119,13 @@ impl Operator {
         Ok(std::fs::read_to_string(&self.log)?)
     }
 
-    async fn await_log(&self, world: &World, text: &str) -> Result<(), Error> {
-        world.await_until(&format!("an operator saying {text:?}"), async || Ok(self.log()?.contains(text))).await
+    async fn await_log(&mut self, world: &World, text: &str) -> Result<(), Error> {
+        let is_logged = async || match self.child.try_wait()? {
+            Some(status) => Err(format!("the operator has exited with {status}").into()),
+            None => Ok(self.log()?.contains(text)),
+        };
+        let logged = world.await_until(&format!("an operator logging {text:?}"), is_logged).await;
+        logged.map_err(|error| format!("{error}\n{}", self.log().unwrap_or_default()).into())
     }
 
     /// The number of actions that it performed according to its log.

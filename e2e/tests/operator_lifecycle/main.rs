@@ -179,7 +179,8 @@ async fn changes(runner: &mut Runner, world: &World) {
             uninstalled::while_it_is(world).boxed_local(),
         )
         .await;
-    runner.side_by_side(without_the_installed_operator(world)).await;
+    let is_whole_suite = runner.part().is_none();
+    runner.side_by_side(without_the_installed_operator(world, is_whole_suite)).await;
     runner.run("a_retained_disk_of_a_removed_member_is_set_aside", set_aside(world).boxed_local()).await;
     runner.run("members_on_retained_disks_wait_for_adoption", adoption(world).boxed_local()).await;
     runner.run("three_shrink_to_one_under_load", shrinking(world).boxed_local()).await;
@@ -196,16 +197,17 @@ async fn changes(runner: &mut Runner, world: &World) {
 }
 
 /// These start dedicated operators, each for one namespace. The first lane starts with three members of `main`, has one
-/// in between, and ends with three.
-fn without_the_installed_operator(world: &World) -> Vec<Lane<'_>> {
-    let whole_life = operator_crashes::whole_life(world).boxed_local();
-    vec![
-        vec![
-            ("of_two_operators_only_the_one_with_the_lease_acts", lease::rivals(world).boxed_local()),
-            ("an_operator_that_dies_at_any_request_goes_on_where_it_was", dying_operator(world).boxed_local()),
-        ],
-        vec![("an_operator_that_dies_at_any_request_founds_adopts_heals_and_deletes", whole_life)],
-    ]
+/// in between, and ends with three. The second lane starts hundreds of operators, so `make test` omits it.
+fn without_the_installed_operator(world: &World, is_whole_suite: bool) -> Vec<Lane<'_>> {
+    let mut lanes = vec![vec![
+        ("of_two_operators_only_the_one_with_the_lease_acts", lease::rivals(world).boxed_local()),
+        ("an_operator_that_dies_at_any_request_goes_on_where_it_was", dying_operator(world).boxed_local()),
+    ]];
+    if is_whole_suite {
+        let whole_life = operator_crashes::whole_life(world).boxed_local();
+        lanes.push(vec![("an_operator_that_dies_at_any_request_founds_adopts_heals_and_deletes", whole_life)]);
+    }
+    lanes
 }
 
 /// These leave the operator and `main` as they are. In the first lane two nodes take no new pods until five
