@@ -148,7 +148,7 @@ impl Resolver {
     }
 
     /// The fully qualified names to query, in order.
-    fn candidates(&self, name: &str) -> Vec<String> {
+    pub fn candidates(&self, name: &str) -> Vec<String> {
         if name.ends_with('.') {
             return vec![name.to_owned()];
         }

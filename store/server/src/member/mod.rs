@@ -149,8 +149,8 @@ pub enum Error {
     Recover(#[from] recovery::alone::Error),
     #[error(
         "--force-new-cluster is rejected, because {conflict}. Clients would write to two clusters. To keep the other cluster, remove the \
-         flag; a member that was removed from it must be added again. Otherwise stop the other members, or give a test copy its own URLs, \
-         and delete {}. --unsafe-allow-split-brain skips this check",
+         flag; a member that was removed from it must be added again. Otherwise remove the cause, or give a test copy its own URLs, \
+         then delete {} and start again. --unsafe-allow-split-brain skips this check",
         .marker.user_path()
     )]
     ForceRejected { conflict: recovery::forced::Conflict, marker: PathBuf },

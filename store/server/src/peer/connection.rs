@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use http::HeaderMap;
@@ -22,14 +23,13 @@ use super::handshake::{
     self, Acceptance, Channel, FEATURE_LEVEL, Hello, PROTOCOL_BOTH_WAYS, PROTOCOL_MAX, PROTOCOL_MIN, Refusal,
 };
 use super::socket::Socket;
-use super::tcp_connect::Evidence;
 use super::timeline::{self, Mismatch, Report};
 use super::{Local, tcp_connect, tcp_keepalive};
 use crate::config;
 use crate::net::tls::Plane;
 
 /// TCP connect timeout. A lost SYN is retransmitted after 1 s, and again 2 s later.
-const TCP_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const TCP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long connecting, TLS and the handshake may take together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A configuration of a few members is a kilobyte.
@@ -67,14 +67,6 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether a stopped or lost peer causes this error. A local error, or a failure of the name server, says nothing about the peer.
-    pub(crate) fn is_peer_down(&self) -> bool {
-        match self {
-            Error::Io(error) => tcp_connect::is_peer_down(error),
-            _ => matches!(self, Error::Url(_) | Error::Unanswered),
-        }
-    }
-
     /// Advice for an administrator when member `to` cannot be dialled, unless the error message already includes it.
     pub fn remedy(&self, to: MemberId) -> Option<String> {
         let update = |scheme: &str| format!("quoratectl member update {to:x} --peer-urls={scheme}://HOST:PORT");
@@ -295,26 +287,40 @@ struct Dialled {
     is_secure: bool,
 }
 
-async fn dial(url: &str, from: Option<IpAddr>, channel: Channel) -> Result<Dialled, Error> {
-    if let Ok(url) = url.parse::<config::Url>()
-        && let Some(path) = url.socket_file()
-    {
-        let stream: Stream = Box::new(Socket::new(UnixStream::connect(path).await?));
-        return Ok(Dialled { stream, name: "localhost".to_owned(), is_secure: url.is_tls() });
+/// Where a peer URL points.
+pub(super) enum Endpoint {
+    Unix { path: PathBuf, is_secure: bool },
+    Tcp { host: String, port: u16, is_secure: bool },
+}
+
+impl Endpoint {
+    pub(super) fn parse(url: &str) -> Option<Endpoint> {
+        if let Ok(url) = url.parse::<config::Url>()
+            && let Some(path) = url.socket_file()
+        {
+            return Some(Endpoint::Unix { path, is_secure: url.is_tls() });
+        }
+        let url = url::Url::parse(url).ok().filter(|url| matches!(url.scheme(), "http" | "https"))?;
+        let host = url.host_str()?.trim_matches(['[', ']']).to_owned();
+        Some(Endpoint::Tcp { host, port: url.port_or_known_default()?, is_secure: url.scheme() == "https" })
     }
-    let parsed = url::Url::parse(url).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
-    let parsed = parsed.ok_or_else(|| Error::Url(url.to_owned()))?;
-    let host = parsed.host_str().ok_or_else(|| Error::Url(url.to_owned()))?.trim_matches(['[', ']']);
-    let port = parsed.port_or_known_default().ok_or_else(|| Error::Url(url.to_owned()))?;
-    // A forced start queries its peers on this channel.
-    let evidence = if channel == Channel::Discover { Evidence::Conclusive } else { Evidence::Any };
-    let addresses = tcp_connect::resolve(host, port, evidence).await?;
-    let connecting = tcp_connect::connect(addresses, from, evidence);
+}
+
+async fn dial(url: &str, from: Option<IpAddr>, channel: Channel) -> Result<Dialled, Error> {
+    let (host, port, is_secure) = match Endpoint::parse(url).ok_or_else(|| Error::Url(url.to_owned()))? {
+        Endpoint::Tcp { host, port, is_secure } => (host, port, is_secure),
+        Endpoint::Unix { path, is_secure } => {
+            let stream: Stream = Box::new(Socket::new(UnixStream::connect(path).await?));
+            return Ok(Dialled { stream, name: "localhost".to_owned(), is_secure });
+        }
+    };
+    let addresses = tcp_connect::resolve(&host, port, None, tcp_connect::LOOKUP_TIMEOUT).await?;
+    let connecting = tcp_connect::connect(addresses, from);
     let tcp = tokio::time::timeout(TCP_TIMEOUT, connecting).await.map_err(|_| Error::Unanswered)??;
     tcp.set_nodelay(true)?;
     tcp_keepalive::guard(&tcp, channel)?;
     let stream: Stream = Box::new(Socket::new(tcp));
-    Ok(Dialled { stream, name: host.to_owned(), is_secure: parsed.scheme() == "https" })
+    Ok(Dialled { stream, name: host, is_secure })
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@
 //! Every queue is bounded. A message that does not fit is dropped and the peer is reported to raft as unreachable,
 //! which raft expects of a network.
 
+mod absence;
 pub(crate) mod bootstrapping;
 mod connection;
 mod converting;
@@ -37,6 +38,7 @@ mod transit;
 
 pub use crate::compat::in_peer::*;
 pub use crate::telemetry::link::Link;
+pub(crate) use absence::{Absence, ensure_absent};
 pub use connection::{Error as ConnectError, Stream, connect, discover};
 pub(crate) use connection::{describe, etcd_configuration, etcd_versions, open_http};
 pub(crate) use converting::Converting;

@@ -104,11 +104,10 @@ async fn it_is_rejected_next_to_frozen_members_and_to_members_that_reject_its_tl
 }
 
 #[tokio::test]
-async fn it_is_rejected_if_a_local_error_prevents_the_query() {
+async fn it_finds_the_quorum_although_this_machine_lacks_the_configured_source_address() {
     let dir = tempfile::tempdir().unwrap();
     let mut members = three(dir.path()).await;
     members[2].kill();
-    // No interface has this source address, so every dial fails in `bind`.
     let urls = format!("{},http://192.0.2.1:2380", members[2].peer_url());
     let mut stray = members
         .remove(2)
@@ -116,7 +115,7 @@ async fn it_is_rejected_if_a_local_error_prevents_the_query() {
         .with_flag("--feature-gates=SetMemberLocalAddr=true")
         .with_flag(&format!("--initial-advertise-peer-urls={urls}"))
         .with_flag("--initial-cluster-state=existing");
-    assert_start_rejected(&mut stray, "a member may be running at http://").await;
+    assert_start_rejected(&mut stray, "a quorum of the cluster is running").await;
 }
 
 #[tokio::test]

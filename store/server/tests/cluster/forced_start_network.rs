@@ -1,17 +1,19 @@
 //! Tests which failures of name servers and routes `--force-new-cluster` accepts as a sign of a lost peer. Each test has its own network
 //! namespace.
 
-use std::net::UdpSocket;
+use std::net::{Ipv4Addr, UdpSocket};
 use std::path::Path;
 use std::process::Command;
 
 use nix::sched::{CloneFlags, unshare};
 use quorate_testkit::Member;
-use simple_dns::{Packet, QTYPE, RCODE, TYPE};
+use simple_dns::rdata::RData;
+use simple_dns::{CLASS, Packet, QTYPE, RCODE, ResourceRecord, TYPE};
 
 use crate::forced_start::{assert_start_rejected, delete_rejection};
 
 const REJECTED: &str = "a member may be running at http://";
+const RESOLV_CONF: &str = "nameserver 127.0.0.1\noptions timeout:1 attempts:1\n";
 
 fn run(program: &str, arguments: &[&str]) {
     let output = Command::new(program).args(arguments).output().unwrap();
@@ -28,7 +30,7 @@ async fn survivor(dir: &Path, host: &str) -> Member {
     quorate_testkit::isolate_mounts();
     unshare(CloneFlags::CLONE_NEWNET).unwrap();
     run("ip", &["link", "set", "lo", "up"]);
-    for (name, content) in [("resolv.conf", "nameserver 127.0.0.1\n"), ("nsswitch.conf", "hosts: files dns\n")] {
+    for (name, content) in [("resolv.conf", RESOLV_CONF), ("nsswitch.conf", "hosts: files dns\n")] {
         replace_in_etc(dir, name, content);
     }
     let mut member = Member::static_cluster(dir, 1).remove(0);
@@ -39,14 +41,24 @@ async fn survivor(dir: &Path, host: &str) -> Member {
     member.with_flag(&members).with_flag("--force-new-cluster")
 }
 
-/// Responds without records, and with these codes to queries for A and for AAAA.
-fn serve_names(socket: &UdpSocket, [a, aaaa]: [RCODE; 2]) {
+/// Responds with these codes to queries for A and for AAAA of `peer.test`, whose only record is `address`. Other names are unknown.
+fn serve_names(socket: &UdpSocket, [a, aaaa]: [RCODE; 2], address: Option<Ipv4Addr>) {
     let mut buffer = [0; 512];
     // An empty datagram stops the server.
     while let Ok((length @ 1.., client)) = socket.recv_from(&mut buffer) {
         let mut reply = Packet::parse(&buffer[..length]).unwrap().into_reply();
         reply.set_flags(simple_dns::PacketFlag::RECURSION_AVAILABLE);
-        *reply.rcode_mut() = if reply.questions[0].qtype == QTYPE::TYPE(TYPE::A) { a } else { aaaa };
+        let is_for_a = reply.questions[0].qtype == QTYPE::TYPE(TYPE::A);
+        let name = reply.questions[0].qname.clone();
+        let is_known = name.to_string() == "peer.test";
+        *reply.rcode_mut() = match (is_known, is_for_a) {
+            (false, _) => RCODE::NameError,
+            (true, true) => a,
+            (true, false) => aaaa,
+        };
+        if let Some(address) = address.filter(|_| is_known && is_for_a) {
+            reply.answers.push(ResourceRecord::new(name, CLASS::IN, 0, RData::A(address.into())));
+        }
         socket.send_to(&reply.build_bytes_vec().unwrap(), client).unwrap();
     }
 }
@@ -54,24 +66,40 @@ fn serve_names(socket: &UdpSocket, [a, aaaa]: [RCODE; 2]) {
 #[tokio::test]
 async fn an_unknown_name_counts_as_a_lost_peer_but_a_failure_of_the_name_server_does_not() {
     let dir = tempfile::tempdir().unwrap();
-    let mut member = survivor(dir.path(), "peer.test.").await;
+    let mut member = survivor(dir.path(), "peer").await;
+    std::fs::write(dir.path().join("resolv.conf"), format!("{RESOLV_CONF}search test\n")).unwrap();
     let socket = UdpSocket::bind("127.0.0.1:53").unwrap();
-    let name_server = |codes| {
+    let name_server = |codes, address| {
         let socket = socket.try_clone().unwrap();
-        std::thread::spawn(move || serve_names(&socket, codes))
+        std::thread::spawn(move || serve_names(&socket, codes, address))
     };
     // No server reads the socket yet.
     assert_start_rejected(&mut member, REJECTED).await;
     delete_rejection(&member);
     let (failure, empty) = (RCODE::ServerFailure, RCODE::NoError);
-    for codes in [[failure, failure], [failure, empty], [empty, failure]] {
-        let server = name_server(codes);
+    let refusing = Some(Ipv4Addr::new(127, 0, 0, 9));
+    let without_records = [[failure, failure], [failure, empty], [empty, failure], [RCODE::Refused; 2]];
+    for (codes, address) in without_records.map(|codes| (codes, None)).into_iter().chain([([empty, failure], refusing)])
+    {
+        let server = name_server(codes, address);
         assert_start_rejected(&mut member, REJECTED).await;
         delete_rejection(&member);
         socket.send_to(&[], "127.0.0.1:53").unwrap();
         server.join().unwrap();
     }
-    name_server([RCODE::NameError; 2]);
+    name_server([RCODE::NameError; 2], None);
+    member.start();
+    member.put("alone", "v").await;
+}
+
+#[tokio::test]
+async fn the_check_waits_for_the_second_name_server() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = survivor(dir.path(), "peer.test.").await;
+    std::fs::write(dir.path().join("resolv.conf"), "nameserver 127.0.0.2\nnameserver 127.0.0.1\noptions timeout:3\n")
+        .unwrap();
+    let [_silent, socket] = ["127.0.0.2:53", "127.0.0.1:53"].map(|address| UdpSocket::bind(address).unwrap());
+    std::thread::spawn(move || serve_names(&socket, [RCODE::NameError; 2], None));
     member.start();
     member.put("alone", "v").await;
 }
@@ -88,15 +116,40 @@ async fn a_missing_or_rejecting_route_does_not_count_as_a_lost_peer() {
     }
 }
 
+/// Adds a link to 192.0.2.0/24, on which no machine responds.
+fn add_empty_link() {
+    run("ip", &["link", "add", "near", "up", "type", "veth", "peer", "name", "far"]);
+    run("ip", &["link", "set", "far", "up"]);
+    run("ip", &["address", "add", "192.0.2.2/24", "dev", "near"]);
+}
+
 #[tokio::test]
-async fn a_refused_connection_does_not_count_while_another_address_of_the_peer_has_no_route() {
+async fn a_refusing_or_silent_address_does_not_count_while_another_address_of_the_peer_has_no_route() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = survivor(dir.path(), "peer.test").await;
-    replace_in_etc(dir.path(), "hosts", "127.0.0.9 peer.test\n2001:db8::1 peer.test\n");
-    replace_in_etc(dir.path(), "host.conf", "multi on\n");
-    assert_start_rejected(&mut member, REJECTED).await;
-    delete_rejection(&member);
+    add_empty_link();
+    replace_in_etc(dir.path(), "hosts", "");
+    for address in ["127.0.0.9", "192.0.2.1"] {
+        std::fs::write(dir.path().join("hosts"), format!("{address} peer.test\n2001:db8::1 peer.test\n")).unwrap();
+        assert_start_rejected(
+            &mut member,
+            &format!("{REJECTED}peer.test:2380, which cannot be queried ([2001:db8::1]"),
+        )
+        .await;
+        delete_rejection(&member);
+    }
+    // The lookup for IPv6 now fails, because no name server runs.
     std::fs::write(dir.path().join("hosts"), "127.0.0.9 peer.test\n").unwrap();
+    member.start();
+    member.put("alone", "v").await;
+}
+
+#[tokio::test]
+async fn localhost_counts_as_a_stopped_peer_on_a_machine_without_ipv6() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = survivor(dir.path(), "localhost").await;
+    replace_in_etc(dir.path(), "hosts", "127.0.0.1 localhost\n::1 localhost\n");
+    run("ip", &["-6", "address", "flush", "dev", "lo"]);
     member.start();
     member.put("alone", "v").await;
 }
@@ -105,9 +158,7 @@ async fn a_refused_connection_does_not_count_while_another_address_of_the_peer_h
 async fn a_powered_off_machine_on_the_same_link_counts_as_a_lost_peer() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = survivor(dir.path(), "192.0.2.1").await;
-    run("ip", &["link", "add", "near", "up", "type", "veth", "peer", "name", "far"]);
-    run("ip", &["link", "set", "far", "up"]);
-    run("ip", &["address", "add", "192.0.2.2/24", "dev", "near"]);
+    add_empty_link();
     // ARP then fails after 1.5 s, before the connect timeout, as it does if another process has started the resolution.
     run("ip", &["ntable", "change", "name", "arp_cache", "dev", "near", "retrans", "500"]);
     member.start();

@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use crate::config::{BootstrapMode, Config};
 use crate::member::{Error, load_tls, peer_listeners, query_peers, wait};
 use crate::net::tls::Plane;
-use crate::peer::{ConnectError, bootstrapping};
+use crate::peer::{self, Absence, ConnectError, bootstrapping};
 use crate::storage::datadir::{Directory, ForceRejection};
 
 /// A query that fails before its timeout is repeated once, because a forced member rebinds its listeners when it starts Raft.
@@ -33,8 +33,13 @@ pub enum Conflict {
     #[error("the member at {0} is also starting with it")]
     AlsoForced(String),
     #[error(
-        "a member may be running at {url}, which cannot be queried ({error}). Check this machine's routes and name server, and \
-         stop any proxy that listens there"
+        "the member at {0} is running, and may have a quorum with members that do not respond to this machine. Stop it for the \
+         recovery"
+    )]
+    PossibleQuorum(String),
+    #[error(
+        "a member may be running at {url}, which cannot be queried ({error}). Stop any process that listens there, or repair this \
+         machine's routes, name server or TLS settings. If /etc/hosts lists the peer's address, no name server is needed"
     )]
     Unidentified { url: String, error: String },
     #[error(
@@ -53,7 +58,7 @@ enum Peer {
     /// Possibly a member: the process there is paused or rejects this member's certificate, or a local error has prevented the query.
     Unidentified(String),
     /// No member of this cluster is reachable there.
-    Absent(String),
+    Absent(Absence, String),
 }
 
 /// By the URL that was queried.
@@ -148,10 +153,10 @@ pub(in crate::member) async fn ensure_no_conflict(
                     "this peer is running, but has no quorum, or this data directory is a copy at other URLs"
                 );
             }
-            Peer::Unidentified(error) | Peer::Absent(error) if !advertised.contains(url) => {
+            Peer::Unidentified(error) | Peer::Absent(_, error) if !advertised.contains(url) => {
                 tracing::warn!(url, error, "this peer cannot be queried; make sure that it is not running")
             }
-            Peer::ThisProcess | Peer::Unidentified(_) | Peer::Absent(_) => {}
+            Peer::ThisProcess | Peer::Unidentified(_) | Peer::Absent(..) => {}
         }
     }
     Ok(listeners)
@@ -164,8 +169,10 @@ async fn query(
     announcement: &str,
     mut urls: Vec<String>,
 ) -> Peers {
+    // A data directory that has moved to another machine may still be configured with the former address.
+    let from = config.peer_local_address.filter(|address| std::net::UdpSocket::bind((*address, 0)).is_ok());
     let query_one = async |url: String| {
-        let attempt = async || query_peers::configuration_at(&url, tls, config.peer_local_address).await;
+        let attempt = async || query_peers::configuration_at(&url, tls, from).await;
         let mut reply = attempt().await;
         if let Err(error) = &reply
             && !matches!(error, ConnectError::Unanswered | ConnectError::Timeout)
@@ -174,7 +181,16 @@ async fn query(
             tokio::time::sleep(RETRY_DELAY).await;
             reply = attempt().await;
         }
-        (url, identify(reply, cluster_id, announcement))
+        let peer = match reply {
+            Err(error @ (ConnectError::Url(_) | ConnectError::Io(_) | ConnectError::Unanswered)) => {
+                match peer::ensure_absent(&url, from).await {
+                    Ok(absence) => Peer::Absent(absence, error.to_string()),
+                    Err(doubt) => Peer::Unidentified(doubt.to_string()),
+                }
+            }
+            reply => identify(reply, cluster_id, announcement),
+        };
+        (url, peer)
     };
     let (mut peers, mut queried, mut pending) = (Peers::new(), BTreeSet::new(), FuturesUnordered::new());
     loop {
@@ -191,14 +207,15 @@ async fn query(
     }
 }
 
+/// Interprets the reply of a process that has accepted the connection.
 fn identify(reply: Result<admin::Configuration, ConnectError>, cluster_id: u64, announcement: &str) -> Peer {
     match reply {
         Ok(configuration) if configuration.cluster_id == cluster_id => Peer::Member(configuration),
-        Ok(other) => Peer::Absent(format!("it belongs to cluster {:x}", other.cluster_id)),
+        Ok(other) => Peer::Absent(Absence::Stopped, format!("it belongs to cluster {:x}", other.cluster_id)),
         Err(error) => match bootstrapping::reason_of(&error) {
             Some(reason) if reason == announcement => Peer::ThisProcess,
             Some(reason) if reason.starts_with(&bootstrapping::forced_prefix(cluster_id)) => Peer::Forced,
-            _ if error.is_peer_down() || bootstrapping::is_announcement(&error) => Peer::Absent(error.to_string()),
+            _ if bootstrapping::is_announcement(&error) => Peer::Absent(Absence::Stopped, error.to_string()),
             _ => Peer::Unidentified(error.to_string()),
         },
     }
@@ -209,6 +226,10 @@ fn find_conflict(peers: &Peers, own_id: MemberId, stored_urls: &[String], advert
     let is_own = |url: &String| advertised.contains(url) || matches!(peers.get(url), Some(Peer::ThisProcess));
     let is_running =
         |member: &&admin::Member| member.peer_urls.iter().any(|url| matches!(peers.get(url), Some(Peer::Member(_))));
+    let is_silent = |member: &&admin::Member| {
+        let is_silent_at = |url: &String| matches!(peers.get(url), Some(Peer::Absent(Absence::Silent, _)));
+        member.id != own_id && !is_running(member) && member.peer_urls.iter().any(is_silent_at)
+    };
     let is_replaced =
         |member: &admin::Member| !is_running(&member) && member.peer_urls.iter().chain(&member.client_urls).any(is_own);
     let is_in_place = stored_urls.iter().any(is_own);
@@ -220,11 +241,17 @@ fn find_conflict(peers: &Peers, own_id: MemberId, stored_urls: &[String], advert
             // A joint configuration does not say which voters form its two majorities.
             let quorum = if known.joint { 1 } else { voters.clone().count() / 2 + 1 };
             let describe = |voter: &admin::Member| format!("{} ({})", voter.name, voter.peer_urls.join(","));
-            let running: Vec<String> = voters.filter(is_running).map(describe).collect();
-            (!is_copy && running.len() >= quorum).then(|| Conflict::Quorum(running.join(", ")))
+            let running: Vec<String> = voters.clone().filter(is_running).map(describe).collect();
+            match running.len() {
+                _ if is_copy => None,
+                count if count >= quorum => Some(Conflict::Quorum(running.join(", "))),
+                count => {
+                    (count + voters.filter(is_silent).count() >= quorum).then(|| Conflict::PossibleQuorum(url.clone()))
+                }
+            }
         }
         Peer::Forced => is_in_place.then(|| Conflict::AlsoForced(url.clone())),
-        Peer::ThisProcess | Peer::Unidentified(_) | Peer::Absent(_) => None,
+        Peer::ThisProcess | Peer::Unidentified(_) | Peer::Absent(..) => None,
     });
     // One such process is enough, because it may be the only member of a cluster that was forced before.
     let possible = peers.iter().find_map(|(url, peer)| match peer {
@@ -270,6 +297,17 @@ mod tests {
     }
 
     #[test]
+    fn a_running_member_conflicts_if_it_may_reach_a_quorum_that_this_machine_does_not() {
+        let conflict = |third: Absence| {
+            let peers = [Peer::Member(configuration(&[1, 2, 3], &[])), Peer::Absent(third, String::new())];
+            let peers = ["http://peer-2", "http://peer-3"].map(str::to_owned).into_iter().zip(peers).collect();
+            find_conflict(&peers, 1, &[], &[IN_PLACE.to_owned()])
+        };
+        assert_eq!(conflict(Absence::Silent), Some(Conflict::PossibleQuorum("http://peer-2".to_owned())));
+        assert_eq!(conflict(Absence::Stopped), None);
+    }
+
+    #[test]
     fn a_copy_may_start_unless_it_takes_a_url_of_a_stopped_member() {
         let known = configuration(&[1, 2, 3], &[]);
         assert!(!is_rejected(&known, &[2, 3], "http://elsewhere"));
@@ -288,7 +326,7 @@ mod tests {
             peers.insert("http://alias".to_owned(), Peer::ThisProcess);
             find_conflict(&peers, 1, &stored, &["http://alias".to_owned()])
         };
-        let stopped = || Peer::Absent("refused".to_owned());
+        let stopped = || Peer::Absent(Absence::Stopped, "refused".to_owned());
         assert!(matches!(conflict([Peer::ThisProcess, running(), running()]), Some(Conflict::Quorum(_))));
         assert!(matches!(conflict([Peer::ThisProcess, Peer::Forced, stopped()]), Some(Conflict::AlsoForced(_))));
         assert_eq!(conflict([stopped(), Peer::Forced, stopped()]), None);
