@@ -13,24 +13,25 @@ use tokio::time::timeout;
 /// The largest UDP payload that avoids IP fragmentation, as recommended by DNS Flag Day 2020.
 const DATAGRAM_BYTES_MAX: u16 = 1232;
 
-/// A query for a name's SRV records, with its encoded bytes.
+/// A query for a name's records of one type, with its encoded bytes.
 pub struct Question {
     id: u16,
     name: String,
+    kind: QTYPE,
     bytes: Vec<u8>,
 }
 
 impl Question {
     /// `None` if the name cannot be encoded.
-    pub fn new(name: &str) -> Option<Question> {
+    pub fn new(name: &str, kind: TYPE) -> Option<Question> {
         // The id is random, like the source port, so that an off-path attacker cannot forge a response.
-        let id = rand::random();
+        let (id, kind) = (rand::random(), QTYPE::TYPE(kind));
         let mut packet = Packet::new_query(id);
         packet.set_flags(PacketFlag::RECURSION_DESIRED);
-        packet.questions.push(simple_dns::Question::new(Name::new(name).ok()?, srv(), internet(), false));
+        packet.questions.push(simple_dns::Question::new(Name::new(name).ok()?, kind, internet(), false));
         *packet.opt_mut() =
             Some(OPT { opt_codes: Vec::new(), udp_packet_size: DATAGRAM_BYTES_MAX, version: 0, flags: 0 });
-        Some(Question { id, name: name.to_owned(), bytes: packet.build_bytes_vec().ok()? })
+        Some(Question { id, name: name.to_owned(), kind, bytes: packet.build_bytes_vec().ok()? })
     }
 
     /// Whether these bytes are a response to this query, and whether that is truncated.
@@ -39,7 +40,7 @@ impl Question {
         let question = packet.questions.first()?;
         let same = packet.id() == self.id
             && packet.has_flags(PacketFlag::RESPONSE)
-            && question.qtype == srv()
+            && question.qtype == self.kind
             && question.qclass == internet()
             && question.qname == Name::new(&self.name).ok()?;
         same.then(|| if packet.has_flags(PacketFlag::TRUNCATION) { Completeness::InPart } else { Completeness::Whole })
@@ -50,10 +51,6 @@ impl Question {
 enum Completeness {
     Whole,
     InPart,
-}
-
-const fn srv() -> QTYPE {
-    QTYPE::TYPE(TYPE::SRV)
 }
 
 const fn internet() -> QCLASS {
@@ -137,7 +134,7 @@ mod tests {
             server.send_to(&right, client).await.unwrap();
             right
         });
-        let question = Question::new("_a._tcp.d.").unwrap();
+        let question = Question::new("_a._tcp.d.", TYPE::SRV).unwrap();
         let response = exchange(address, &question, LIMIT, false).await.unwrap();
         assert_eq!(response, responder.await.unwrap());
     }
@@ -164,7 +161,7 @@ mod tests {
             stream.write_all(&response).await.unwrap();
             response
         });
-        let question = Question::new("_a._tcp.d.").unwrap();
+        let question = Question::new("_a._tcp.d.", TYPE::SRV).unwrap();
         let response = exchange(address, &question, LIMIT, false).await.unwrap();
         assert_eq!(response, responder.await.unwrap());
     }
@@ -172,7 +169,7 @@ mod tests {
     #[tokio::test]
     async fn a_server_that_does_not_respond_times_out() {
         let server = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-        let question = Question::new("_a._tcp.d.").unwrap();
+        let question = Question::new("_a._tcp.d.", TYPE::SRV).unwrap();
         let limit = Duration::from_millis(10);
         let error = exchange(server.local_addr().unwrap(), &question, limit, false).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);

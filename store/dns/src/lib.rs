@@ -1,17 +1,17 @@
 //! SRV lookups that behave like Go's resolver, because etcd's tools use it and scripts match its errors: the same order
 //! of names and servers, the same interpretation of responses, and the same error texts. The servers come from
-//! `/etc/resolv.conf`.
+//! `/etc/resolv.conf`. An address lookup reports the failures that `getaddrinfo` hides.
 
 mod exchange;
 
 use std::fs;
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 
 use resolv_conf::Config;
 use simple_dns::rdata::RData;
-use simple_dns::{Packet, PacketFlag, RCODE};
+use simple_dns::{Packet, PacketFlag, RCODE, TYPE};
 
 use exchange::Question;
 
@@ -95,6 +95,17 @@ impl Resolver {
         Resolver::new(&fs::read(SETTINGS).unwrap_or_default())
     }
 
+    /// Like [`Resolver::of_this_machine`], with the environment variables that only the C library reads.
+    pub fn of_the_c_library() -> Resolver {
+        let mut settings = fs::read(SETTINGS).unwrap_or_default();
+        for (variable, keyword) in [("LOCALDOMAIN", "search"), ("RES_OPTIONS", "options")] {
+            if let Ok(value) = std::env::var(variable) {
+                settings.extend(format!("\n{keyword} {value}").bytes());
+            }
+        }
+        Resolver::new(&settings)
+    }
+
     /// Queries these servers, and ignores `/etc/resolv.conf`.
     pub fn asking(servers: Vec<SocketAddr>) -> Resolver {
         Resolver { servers, ..Resolver::new(b"search .\n") }
@@ -134,7 +145,7 @@ impl Resolver {
         }
         let mut result = Err((None, Reason::NoSuchHost));
         for candidate in self.candidates(&name) {
-            result = self.ask(&candidate).await;
+            result = self.ask(&candidate, TYPE::SRV, service_of).await;
             if result.is_ok() {
                 break;
             }
@@ -147,8 +158,30 @@ impl Resolver {
         }
     }
 
+    /// The IPv4 and IPv6 addresses of the first name in the search order that has any. Empty if the servers know none.
+    ///
+    /// # Errors
+    /// Any query up to that name has failed, so addresses may be missing.
+    pub async fn addresses(&self, host: &str) -> Result<Vec<IpAddr>, LookupError> {
+        let mut addresses = Vec::new();
+        for name in self.candidates(host) {
+            let (v4, v6) = tokio::join!(self.ask(&name, TYPE::A, address_of), self.ask(&name, TYPE::AAAA, address_of));
+            for result in [v4, v6] {
+                match result {
+                    Ok(found) => addresses.extend(found),
+                    Err((_, Reason::NoSuchHost)) => {}
+                    Err((server, reason)) => return Err(LookupError { name, server, reason }),
+                }
+            }
+            if !addresses.is_empty() {
+                break;
+            }
+        }
+        Ok(addresses)
+    }
+
     /// The fully qualified names to query, in order.
-    pub fn candidates(&self, name: &str) -> Vec<String> {
+    fn candidates(&self, name: &str) -> Vec<String> {
         if name.ends_with('.') {
             return vec![name.to_owned()];
         }
@@ -160,13 +193,18 @@ impl Resolver {
     }
 
     /// Queries the servers one at a time until one gives a definitive response.
-    async fn ask(&self, name: &str) -> Result<Vec<Service>, (Option<SocketAddr>, Reason)> {
-        let question = Question::new(name).ok_or((None, Reason::NoSuchHost))?;
+    async fn ask<T>(
+        &self,
+        name: &str,
+        kind: TYPE,
+        read: fn(&RData<'_>) -> Option<T>,
+    ) -> Result<Vec<T>, (Option<SocketAddr>, Reason)> {
+        let question = Question::new(name, kind).ok_or((None, Reason::NoSuchHost))?;
         let mut last = (None, Reason::NoSuchHost);
         for server in (0..self.attempts).flat_map(|_| &self.servers) {
             let response = exchange::exchange(*server, &question, self.timeout, self.tcp_only).await;
-            match response.map_err(Reason::from).and_then(|response| parse_response(&response)) {
-                Ok(services) => return Ok(services),
+            match response.map_err(Reason::from).and_then(|response| parse_response(&response, read)) {
+                Ok(records) => return Ok(records),
                 Err(Reason::NoSuchHost) => return Err((Some(*server), Reason::NoSuchHost)),
                 Err(reason) => last = (Some(*server), reason),
             }
@@ -175,8 +213,22 @@ impl Resolver {
     }
 }
 
-/// The SRV records in a response.
-fn parse_response(response: &[u8]) -> Result<Vec<Service>, Reason> {
+fn service_of(record: &RData<'_>) -> Option<Service> {
+    let RData::SRV(record) = record else { return None };
+    let target = rooted(&record.target.to_string());
+    Some(Service { priority: record.priority, weight: record.weight, target, port: record.port })
+}
+
+fn address_of(record: &RData<'_>) -> Option<IpAddr> {
+    match record {
+        RData::A(record) => Some(IpAddr::V4(record.address.into())),
+        RData::AAAA(record) => Some(IpAddr::V6(record.address.into())),
+        _ => None,
+    }
+}
+
+/// The records in a response that `read` accepts. The others are the CNAMEs that led to them.
+fn parse_response<T>(response: &[u8], read: fn(&RData<'_>) -> Option<T>) -> Result<Vec<T>, Reason> {
     let response = Packet::parse(response).map_err(|_| Reason::Malformed)?;
     let knows = PacketFlag::AUTHORITATIVE_ANSWER | PacketFlag::RECURSION_AVAILABLE;
     match response.rcode() {
@@ -185,17 +237,7 @@ fn parse_response(response: &[u8]) -> Result<Vec<Service>, Reason> {
         _ => return Err(Reason::Misbehaving),
     }
     let additional = response.opt().is_some() || !response.additional_records.is_empty();
-    let services = response.answers.iter().filter_map(|record| match &record.rdata {
-        RData::SRV(record) => Some(Service {
-            priority: record.priority,
-            weight: record.weight,
-            target: rooted(&record.target.to_string()),
-            port: record.port,
-        }),
-        // A CNAME that led to the records.
-        _ => None,
-    });
-    match services.collect::<Vec<_>>() {
+    match response.answers.iter().filter_map(|record| read(&record.rdata)).collect::<Vec<T>>() {
         found if !found.is_empty() => Ok(found),
         _ if response.answers.is_empty() && !additional && !has_any(&response, knows) => Err(Reason::LameReferral),
         _ => Err(Reason::NoSuchHost),
@@ -283,7 +325,7 @@ mod tests {
                 ResourceRecord::new(Name::new("_a._tcp.d").unwrap(), CLASS::IN, 60, RData::SRV(record))
             })
             .collect();
-        parse_response(&packet.build_bytes_vec().unwrap())
+        parse_response(&packet.build_bytes_vec().unwrap(), service_of)
     }
 
     #[test]
@@ -297,6 +339,6 @@ mod tests {
         assert!(matches!(parsed(RCODE::NoError, PacketFlag::empty(), &[]), Err(Reason::LameReferral)));
         assert!(matches!(parsed(RCODE::ServerFailure, own, &[]), Err(Reason::Misbehaving)));
         assert!(matches!(parsed(RCODE::Refused, own, &["m1.d"]), Err(Reason::Misbehaving)));
-        assert!(matches!(parse_response(b"short"), Err(Reason::Malformed)));
+        assert!(matches!(parse_response(b"short", service_of), Err(Reason::Malformed)));
     }
 }

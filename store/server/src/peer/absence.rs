@@ -14,15 +14,16 @@ use super::connection::{Endpoint, TCP_TIMEOUT};
 use super::tcp_connect::{LOOKUP_TIMEOUT, connect_from, is_peer_down, resolve};
 
 const HOSTS_FILE: &str = "/etc/hosts";
-/// By default, glibc tries each of three name servers twice, for up to 5 s.
+/// For `getaddrinfo`. By default, glibc tries each of three name servers twice, for up to 5 s.
 const RESOLVER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How a peer appears to be absent, from the strongest evidence to the weakest.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub(crate) enum Absence {
-    /// Its machine refuses connections.
+    #[error("nothing listens there")]
     Stopped,
-    /// Its machine does not respond, or its name is unknown. Other machines may still reach it.
+    /// Other machines may still reach it.
+    #[error("its machine does not respond, or its name is unknown")]
     Silent,
 }
 
@@ -46,13 +47,12 @@ async fn addresses_of(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     if host.parse::<IpAddr>().is_ok() || is_listed(&hosts_file, host) {
         return all_addresses(lookup(host, LOOKUP_TIMEOUT).await, true);
     }
-    // glibc reports only the result for the last name that it tries, which hides a failure for an earlier search domain.
-    for name in Resolver::of_this_machine().candidates(host) {
-        if !all_addresses(lookup(&name, RESOLVER_TIMEOUT).await, false)?.is_empty() {
-            break;
-        }
+    // `getaddrinfo` reports only the result of the last search domain and of the last source in nsswitch.conf, which hides earlier failures.
+    let in_dns = Resolver::of_the_c_library().addresses(host).await.map_err(io::Error::other)?;
+    if in_dns.is_empty() {
+        return all_addresses(lookup(host, RESOLVER_TIMEOUT).await, false);
     }
-    all_addresses(lookup(host, RESOLVER_TIMEOUT).await, false)
+    Ok(in_dns.into_iter().map(|address| SocketAddr::new(address, port)).collect())
 }
 
 /// Merges the lookups of both IP families. A failed one may hide an address. The exception is a name from the hosts file, for which a machine
@@ -95,7 +95,7 @@ fn has_ipv6_loopback() -> bool {
 
 fn ensure_refused<T>(connected: io::Result<T>) -> io::Result<Absence> {
     match connected {
-        Ok(_) => Err(io::Error::other("this address accepts connections, although the query has failed")),
+        Ok(_) => Err(io::Error::other("it accepts connections")),
         Err(error) if is_peer_down(&error) => Ok(Absence::Stopped),
         Err(error) => Err(error),
     }

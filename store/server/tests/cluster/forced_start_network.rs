@@ -30,7 +30,8 @@ async fn survivor(dir: &Path, host: &str) -> Member {
     quorate_testkit::isolate_mounts();
     unshare(CloneFlags::CLONE_NEWNET).unwrap();
     run("ip", &["link", "set", "lo", "up"]);
-    for (name, content) in [("resolv.conf", RESOLV_CONF), ("nsswitch.conf", "hosts: files dns\n")] {
+    // In this order, `getaddrinfo` reports a failure of the name server as an unknown name.
+    for (name, content) in [("resolv.conf", RESOLV_CONF), ("nsswitch.conf", "hosts: dns files\n")] {
         replace_in_etc(dir, name, content);
     }
     let mut member = Member::static_cluster(dir, 1).remove(0);
@@ -87,6 +88,7 @@ async fn an_unknown_name_counts_as_a_lost_peer_but_a_failure_of_the_name_server_
         socket.send_to(&[], "127.0.0.1:53").unwrap();
         server.join().unwrap();
     }
+    assert!(member.log().contains("lookup peer.test. on 127.0.0.1:53: server misbehaving"), "{}", member.log());
     name_server([RCODE::NameError; 2], None);
     member.start();
     member.put("alone", "v").await;

@@ -39,7 +39,7 @@ pub enum Conflict {
     PossibleQuorum(String),
     #[error(
         "a member may be running at {url}, which cannot be queried ({error}). Stop any process that listens there, or repair this \
-         machine's routes, name server or TLS settings. If /etc/hosts lists the peer's address, no name server is needed"
+         machine's routes, name server or TLS settings. If /etc/hosts lists only the address on which the peer listened, no other is tried"
     )]
     Unidentified { url: String, error: String },
     #[error(
@@ -184,8 +184,8 @@ async fn query(
         let peer = match reply {
             Err(error @ (ConnectError::Url(_) | ConnectError::Io(_) | ConnectError::Unanswered)) => {
                 match peer::ensure_absent(&url, from).await {
-                    Ok(absence) => Peer::Absent(absence, error.to_string()),
-                    Err(doubt) => Peer::Unidentified(doubt.to_string()),
+                    Ok(absence) => Peer::Absent(absence, absence.to_string()),
+                    Err(doubt) => Peer::Unidentified(format!("{doubt}; the first attempt failed with: {error}")),
                 }
             }
             reply => identify(reply, cluster_id, announcement),
