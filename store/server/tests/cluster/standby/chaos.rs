@@ -95,7 +95,7 @@ async fn random_switches_failovers_and_rejoins_lose_no_write_and_grant_no_lock_t
         (ChaCha8Rng::seed_from_u64(seed), tempfile::tempdir().unwrap(), Arc::new(Ledger::default()));
     let (dir, mut first) = (dir.path(), quorate(dir.path(), 3).await);
     let second = standby(dir, 3, &first, &[]);
-    following(&second[0]).await;
+    all_following(&second).await;
     first.iter_mut().for_each(Member::kill);
     let mut sites = [restart_with(first, &source_flag(&second)), second];
     let mut clients = tokio::task::JoinSet::new();

@@ -264,7 +264,7 @@ async fn a_former_primary_fences_itself_even_if_the_new_one_denies_access_or_has
         let dir = tempfile::tempdir().unwrap();
         let mut old = quorate(dir.path(), 1).await;
         let mut new = standby(dir.path(), 2, &old, &[]);
-        following(&new[0]).await;
+        all_following(&new).await;
         old[0].kill();
         promote(&new[0], FORCED).await.unwrap();
         new.iter_mut().for_each(Member::kill);
@@ -305,7 +305,7 @@ async fn a_standby_stays_attached_in_a_quorum_recovery_by_the_operator() {
     let dir = tempfile::tempdir().unwrap();
     let source = etcd(dir.path()).await;
     let mut members = standby(dir.path(), 2, &source, &[]);
-    following(&members[0]).await;
+    all_following(&members).await;
     members[1].kill();
     crate::recover::recovered(&mut members[0]).await;
     members[0].put("forwarded", "v").await;
@@ -317,7 +317,7 @@ async fn an_attached_copy_of_a_promoted_primary_fences_the_original() {
     let dir = tempfile::tempdir().unwrap();
     let source = etcd(dir.path()).await;
     let mut members = standby(dir.path(), 3, &source, &[]);
-    following(&members[0]).await;
+    all_following(&members).await;
     promote(&members[0], PLANNED).await.unwrap();
     members[0].kill();
     let copy = members.remove(0).with_flag("--force-new-cluster").with_flag(&source_flag(&members));

@@ -229,7 +229,7 @@ async fn another_standbys_fence_prevents_a_forced_promotion_after_every_member_h
     let dir = tempfile::tempdir().unwrap();
     let mut source = etcd(dir.path()).await;
     let mut members = standby(dir.path(), 3, &source, &[]);
-    following(&members[0]).await;
+    all_following(&members).await;
     members[0].until(|state| state.feature_level == quorate_core::feature::KNOWN).await;
     set_other_fence(&source[0], true).await;
     until_unready(&members[0]).await;

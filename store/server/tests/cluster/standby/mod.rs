@@ -117,6 +117,13 @@ pub async fn following(member: &Member) {
     until(member, |state| state.phase() == Phase::Following).await;
 }
 
+/// A majority may follow the source while another member is still starting.
+async fn all_following(members: &[Member]) {
+    for member in members {
+        following(member).await;
+    }
+}
+
 async fn promote(member: &Member, request: PromoteRequest) -> Result<Promotion, Status> {
     Ok(StandbyClient::new(member.channel()).promote(request).await?.into_inner().promotion.unwrap())
 }
@@ -177,7 +184,7 @@ async fn a_standby_serves_the_clients_of_etcd_and_is_promoted_without_a_failed_r
     let source = etcd(dir.path()).await;
     let lease = source[0].lease().lease_grant(pb::LeaseGrantRequest { ttl: 600, id: 0 }).await.unwrap().into_inner().id;
     let members = standby(dir.path(), 3, &source, &[]);
-    following(&members[0]).await;
+    all_following(&members).await;
     members[1].kv().put(pb::PutRequest { lease, ..put("leased") }).await.unwrap();
     // One revision that needs several Raft entries.
     for number in 0..5 {
@@ -405,7 +412,7 @@ async fn concurrent_requests_share_one_promotion() {
     let dir = tempfile::tempdir().unwrap();
     let source = etcd(dir.path()).await;
     let members = standby(dir.path(), 3, &source, &[]);
-    following(&members[0]).await;
+    all_following(&members).await;
     let request = PromoteRequest { allow_clients: true, ..Default::default() };
     for promotion in futures::future::join_all(members.iter().map(|member| promote(member, request))).await {
         assert_eq!(promotion.unwrap().attempt, 1);
@@ -438,7 +445,7 @@ async fn writes_are_acknowledged_only_once_replicated_and_a_member_that_reaches_
     let dir = tempfile::tempdir().unwrap();
     let mut source = etcd(dir.path()).await;
     let mut members = standby(dir.path(), 3, &source, &[]);
-    following(&members[0]).await;
+    all_following(&members).await;
     members[0].terminate();
     let mut isolated = members.remove(0).with_flag("--standby-source=http://127.0.0.1:1");
     isolated.start();
