@@ -40,17 +40,17 @@ pub(crate) async fn ensure_absent(url: &str, from: Option<IpAddr>) -> io::Result
 }
 
 async fn addresses_of(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-    let lookup = async |name: &str, timeout: Duration| {
-        join_all([AddrFamily::Inet, AddrFamily::Inet6].map(|family| resolve(name, port, Some(family), timeout))).await
+    let lookup = async |timeout: Duration| {
+        join_all([AddrFamily::Inet, AddrFamily::Inet6].map(|family| resolve(host, port, Some(family), timeout))).await
     };
     let hosts_file = tokio::fs::read_to_string(HOSTS_FILE).await.unwrap_or_default();
     if host.parse::<IpAddr>().is_ok() || is_listed(&hosts_file, host) {
-        return all_addresses(lookup(host, LOOKUP_TIMEOUT).await, true);
+        return all_addresses(lookup(LOOKUP_TIMEOUT).await, true);
     }
     // `getaddrinfo` reports only the result of the last search domain and of the last source in nsswitch.conf, which hides earlier failures.
     let in_dns = Resolver::of_the_c_library().addresses(host).await.map_err(io::Error::other)?;
     if in_dns.is_empty() {
-        return all_addresses(lookup(host, RESOLVER_TIMEOUT).await, false);
+        return all_addresses(lookup(RESOLVER_TIMEOUT).await, false);
     }
     Ok(in_dns.into_iter().map(|address| SocketAddr::new(address, port)).collect())
 }

@@ -83,15 +83,16 @@ impl Leader<'_> {
     pub(super) async fn await_users_at(&self, revision: i64) -> Result<(), Error> {
         let deadline = Instant::now() + USERS_TIMEOUT;
         let has_managed_users = || self.store.auth().users().any(|name| name.starts_with(MANAGED_USER_PREFIX));
-        let own_hash = || users_hash(&self.store.auth());
         let mut source_hash = None;
         while has_managed_users() && !standby::group(&self.role().state).denied {
             // Replication must not depend on the source's quorum, or a failover would lose more.
             let request = DescribeRequest { serializable: true, ..Default::default() };
-            match self.source.describe(request).await {
+            let described = self.source.describe(request).await;
+            let own_hash = users_hash(&self.store.auth());
+            match described {
                 Ok(None) => break,
                 Ok(Some(info)) if info.revision >= revision => {
-                    if source_hash.replace(info.users_hash).is_none() && info.users_hash != own_hash() {
+                    if source_hash.replace(info.users_hash).is_none() && info.users_hash != own_hash {
                         tracing::info!(revision, "the source's users have changed; replication waits for their copy");
                     }
                 }
@@ -100,7 +101,7 @@ impl Leader<'_> {
                 Ok(Some(_)) | Err(_) => {}
             }
             match (source_hash, Instant::now() >= deadline) {
-                (Some(hash), _) if hash == own_hash() => break,
+                (Some(hash), _) if hash == own_hash => break,
                 (Some(_), true) => return self.step(Step::Denied(true)).await,
                 (Some(_), false) => self.users_changed.notify_one(),
                 (None, true) => return Err(SourceError::Lost("its member lags".to_owned()).into()),
