@@ -548,7 +548,7 @@ pub const GROUPS: &[Group] = &[
                 "unsafe-allow-split-brain",
                 Bool,
                 "false",
-                "Accept --force-new-cluster although a quorum of the other members is running. Both clusters then accept writes.",
+                "Accept --force-new-cluster although other members may be running. If they have a quorum, both clusters accept writes.",
             ).since("0.2.0"),
             ours(
                 "unsafe-skip-recovery-verification",

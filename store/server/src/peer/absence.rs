@@ -3,6 +3,7 @@
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::path::Path;
 use std::time::Duration;
 
 use dns_lookup::AddrFamily;
@@ -17,26 +18,26 @@ const HOSTS_FILE: &str = "/etc/hosts";
 /// For `getaddrinfo`. By default, glibc tries each of three name servers twice, for up to 5 s.
 const RESOLVER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How a peer appears to be absent, from the strongest evidence to the weakest.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
-pub(crate) enum Absence {
-    #[error("nothing listens there")]
-    Stopped,
-    /// Other machines may still reach it.
-    #[error("its machine does not respond, or its name is unknown")]
-    Silent,
-}
-
+/// Succeeds if the peer's name is unknown, or each of its addresses refuses or ignores connections.
+///
 /// # Errors
 /// The reason why a peer may be running at this URL.
-pub(crate) async fn ensure_absent(url: &str, from: Option<IpAddr>) -> io::Result<Absence> {
+pub(crate) async fn ensure_absent(url: &str, from: Option<IpAddr>) -> io::Result<()> {
     let addresses = match Endpoint::parse(url) {
         Some(Endpoint::Tcp { host, port, .. }) => addresses_of(&host, port).await?,
-        Some(Endpoint::Unix { path, .. }) => return ensure_refused(UnixStream::connect(path).await),
-        None => return Ok(Absence::Stopped),
+        Some(Endpoint::Unix { path, .. }) => return probe_socket(&path).await,
+        None => return Ok(()),
     };
-    let probes = join_all(addresses.into_iter().map(|address| probe(address, from))).await;
-    Ok(probes.into_iter().collect::<io::Result<Vec<Absence>>>()?.into_iter().max().unwrap_or(Absence::Silent))
+    join_all(addresses.into_iter().map(|address| probe(address, from))).await.into_iter().collect()
+}
+
+async fn probe_socket(path: &Path) -> io::Result<()> {
+    match UnixStream::connect(path).await {
+        Err(error) if error.kind() == ErrorKind::NotFound && path.is_relative() => {
+            Err(io::Error::other("its socket has a relative path, and may be in another working directory"))
+        }
+        connected => ensure_refused(connected),
+    }
 }
 
 async fn addresses_of(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
@@ -76,12 +77,12 @@ fn is_listed(hosts_file: &str, host: &str) -> bool {
     entries.flat_map(|entry| entry.split_whitespace().skip(1)).any(|name| name.eq_ignore_ascii_case(host))
 }
 
-async fn probe(address: SocketAddr, from: Option<IpAddr>) -> io::Result<Absence> {
+async fn probe(address: SocketAddr, from: Option<IpAddr>) -> io::Result<()> {
     let from = from.filter(|from| from.is_ipv4() == address.is_ipv4());
     match tokio::time::timeout(TCP_TIMEOUT, retry_if_unreachable(|| connect_from(from, address))).await {
-        Err(_) => Ok(Absence::Silent),
+        Err(_) => Ok(()),
         // `localhost` also resolves to `::1` on a machine without IPv6, where no peer can listen on it.
-        Ok(Err(_)) if address.ip() == Ipv6Addr::LOCALHOST && !has_ipv6_loopback() => Ok(Absence::Stopped),
+        Ok(Err(_)) if address.ip() == Ipv6Addr::LOCALHOST && !has_ipv6_loopback() => Ok(()),
         Ok(result) => ensure_refused(result).map_err(|error| io::Error::other(format!("{address}: {error}"))),
     }
 }
@@ -93,10 +94,10 @@ fn has_ipv6_loopback() -> bool {
     !std::net::UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).is_err_and(is_missing)
 }
 
-fn ensure_refused<T>(connected: io::Result<T>) -> io::Result<Absence> {
+fn ensure_refused<T>(connected: io::Result<T>) -> io::Result<()> {
     match connected {
         Ok(_) => Err(io::Error::other("it accepts connections")),
-        Err(error) if is_peer_down(&error) => Ok(Absence::Stopped),
+        Err(error) if is_peer_down(&error) => Ok(()),
         Err(error) => Err(error),
     }
 }
@@ -124,6 +125,14 @@ mod tests {
         assert_eq!(count(vec![found(), failed()], false), None);
         assert_eq!(count(vec![failed(), found()], true), Some(1));
         assert_eq!(count(vec![failed(), unknown()], true), None);
+    }
+
+    #[tokio::test]
+    async fn a_missing_socket_counts_as_a_stopped_peer_only_if_its_path_is_absolute() {
+        let dir = tempfile::tempdir().unwrap();
+        ensure_absent(&format!("unix://{}/peer:2380", dir.path().display()), None).await.unwrap();
+        let error = ensure_absent("unix://missing-peer:2380", None).await.unwrap_err();
+        assert!(error.to_string().contains("relative path"), "{error}");
     }
 
     #[test]

@@ -9,7 +9,7 @@ use crate::admission::configuration;
 use crate::self_repair::eventually;
 
 const FLAG: &str = "--force-new-cluster";
-const QUORUM: &str = "a quorum of the cluster is running";
+pub const RUNNING: &str = "other members are running at";
 
 pub async fn assert_start_rejected(member: &mut Member, reason: &str) {
     let message = format!("--force-new-cluster is rejected, because {reason}");
@@ -47,8 +47,8 @@ async fn it_is_rejected_next_to_a_quorum_until_a_start_without_the_flag() {
     let mut members = three(dir.path()).await;
     members[2].kill();
     let mut stray = members.remove(2).with_flag(FLAG);
-    assert_start_rejected(&mut stray, QUORUM).await;
-    assert!(members.iter().all(|member| stray.log().contains(&format!("{} ({})", member.name, member.peer_url()))));
+    assert_start_rejected(&mut stray, RUNNING).await;
+    assert!(members.iter().all(|member| stray.log().contains(&member.peer_url())));
 
     // A supervisor repeats the start while another member restarts.
     members[0].kill();
@@ -61,13 +61,16 @@ async fn it_is_rejected_next_to_a_quorum_until_a_start_without_the_flag() {
     assert_eq!(configuration(&rejoined).await.members.len(), 3);
     eventually(&rejoined, || !marker(&rejoined).exists()).await;
 
-    // One running member of three is no quorum, but the new cluster is one.
+    // The running member may reach the third one, although this machine does not.
     rejoined.kill();
     members[0].kill();
     let mut survivor = rejoined.with_flag(FLAG);
+    assert_start_rejected(&mut survivor, RUNNING).await;
+    members[1].kill();
+    delete_rejection(&survivor);
     survivor.start();
     survivor.put("alone", "v").await;
-    assert_start_rejected(&mut members.remove(0).with_flag(FLAG), QUORUM).await;
+    assert_start_rejected(&mut members.remove(0).with_flag(FLAG), RUNNING).await;
 }
 
 #[tokio::test]
@@ -115,7 +118,7 @@ async fn it_finds_the_quorum_although_this_machine_lacks_the_configured_source_a
         .with_flag("--feature-gates=SetMemberLocalAddr=true")
         .with_flag(&format!("--initial-advertise-peer-urls={urls}"))
         .with_flag("--initial-cluster-state=existing");
-    assert_start_rejected(&mut stray, "a quorum of the cluster is running").await;
+    assert_start_rejected(&mut stray, RUNNING).await;
 }
 
 #[tokio::test]
@@ -169,5 +172,5 @@ async fn it_finds_a_quorum_of_members_that_have_joined_later() {
     let is_stored = || std::fs::read_to_string(&policy).is_ok_and(|text| text.contains(&members[1].peer_url()));
     eventually(&members[0], is_stored).await;
     members[0].kill();
-    assert_start_rejected(&mut members.remove(0).with_flag(FLAG), QUORUM).await;
+    assert_start_rejected(&mut members.remove(0).with_flag(FLAG), RUNNING).await;
 }

@@ -95,6 +95,16 @@ async fn an_unknown_name_counts_as_a_lost_peer_but_a_failure_of_the_name_server_
 }
 
 #[tokio::test]
+async fn a_failure_for_a_search_domain_from_the_environment_does_not_count_as_a_lost_peer() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = survivor(dir.path(), "peer").await.with_environment("LOCALDOMAIN", Path::new("test other"));
+    let socket = UdpSocket::bind("127.0.0.1:53").unwrap();
+    std::thread::spawn(move || serve_names(&socket, [RCODE::ServerFailure; 2], None));
+    assert_start_rejected(&mut member, REJECTED).await;
+    assert!(member.log().contains("lookup peer.test. on"), "{}", member.log());
+}
+
+#[tokio::test]
 async fn the_check_waits_for_the_second_name_server() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = survivor(dir.path(), "peer.test.").await;

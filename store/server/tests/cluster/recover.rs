@@ -15,7 +15,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use crate::admission::{add_learner, bootstrap, change, configuration, join};
-use crate::forced_start::{assert_start_rejected, delete_rejection};
+use crate::forced_start::{RUNNING, assert_start_rejected, delete_rejection};
 use crate::leadership::lead;
 use crate::live_settings::set_timers;
 
@@ -424,7 +424,7 @@ async fn force_new_cluster_recovers_a_removed_member_after_a_start_without_the_f
             assert_eq!(removed.until_exit().await, Some(1), "{}", removed.log());
         }
         let mut survivor = removed.with_flag(FLAG);
-        assert_start_rejected(&mut survivor, "a quorum of the cluster is running").await;
+        assert_start_rejected(&mut survivor, RUNNING).await;
         members.iter_mut().for_each(Member::kill);
         // A removed member cannot rejoin, so a start without the flag does not end the rejection.
         survivor = survivor.without_flag(FLAG);

@@ -1,6 +1,7 @@
 //! Decides whether a start with `--force-new-cluster` recovers this member. The new cluster keeps the cluster ID and this member's URLs, so
-//! next to a running quorum, clients would write to two clusters. The other members are therefore queried before anything changes. The query
-//! cannot detect a quorum behind a partition, or one that starts later; `core::membership::removal` handles those.
+//! next to a running quorum, clients would write to two clusters. The other members are therefore queried before anything changes. Any member
+//! that responds prevents the start, because it may form a quorum with members that this machine cannot reach. The query cannot detect a
+//! quorum behind a partition, or one that starts later; `core::membership::removal` handles those.
 //!
 //! A forced member announces itself on its peer listeners from before its query until it runs Raft. Of two that start concurrently, at
 //! least one therefore finds the other.
@@ -17,7 +18,7 @@ use tokio::task::JoinSet;
 use crate::config::{BootstrapMode, Config};
 use crate::member::{Error, load_tls, peer_listeners, query_peers, wait};
 use crate::net::tls::Plane;
-use crate::peer::{self, Absence, ConnectError, bootstrapping};
+use crate::peer::{self, ConnectError, bootstrapping};
 use crate::storage::datadir::{Directory, ForceRejection};
 
 /// A query that fails before its timeout is repeated once, because a forced member rebinds its listeners when it starts Raft.
@@ -28,15 +29,10 @@ const URLS_MAX: usize = 256;
 /// Why `--force-new-cluster` is rejected.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Conflict {
-    #[error("a quorum of the cluster is running: {0}")]
-    Quorum(String),
+    #[error("other members are running at {0}. If the cluster has lost its quorum, stop them for the recovery")]
+    Running(String),
     #[error("the member at {0} is also starting with it")]
     AlsoForced(String),
-    #[error(
-        "the member at {0} is running, and may have a quorum with members that do not respond to this machine. Stop it for the \
-         recovery"
-    )]
-    PossibleQuorum(String),
     #[error(
         "a member may be running at {url}, which cannot be queried ({error}). Stop any process that listens there, or repair this \
          machine's routes, name server or TLS settings. If /etc/hosts lists only the address on which the peer listened, no other is tried"
@@ -58,7 +54,7 @@ enum Peer {
     /// Possibly a member: the process there is paused or rejects this member's certificate, or a local error has prevented the query.
     Unidentified(String),
     /// No member of this cluster is reachable there.
-    Absent(Absence, String),
+    Absent(String),
 }
 
 /// By the URL that was queried.
@@ -148,15 +144,12 @@ pub(in crate::member) async fn ensure_no_conflict(
     for (url, peer) in &peers {
         match peer {
             Peer::Member(_) | Peer::Forced => {
-                tracing::warn!(
-                    url,
-                    "this peer is running, but has no quorum, or this data directory is a copy at other URLs"
-                );
+                tracing::warn!(url, "this peer is running, but this data directory is a copy at other URLs");
             }
-            Peer::Unidentified(error) | Peer::Absent(_, error) if !advertised.contains(url) => {
+            Peer::Unidentified(error) | Peer::Absent(error) if !advertised.contains(url) => {
                 tracing::warn!(url, error, "this peer cannot be queried; make sure that it is not running")
             }
-            Peer::ThisProcess | Peer::Unidentified(_) | Peer::Absent(..) => {}
+            Peer::ThisProcess | Peer::Unidentified(_) | Peer::Absent(_) => {}
         }
     }
     Ok(listeners)
@@ -184,7 +177,7 @@ async fn query(
         let peer = match reply {
             Err(error @ (ConnectError::Url(_) | ConnectError::Io(_) | ConnectError::Unanswered)) => {
                 match peer::ensure_absent(&url, from).await {
-                    Ok(absence) => Peer::Absent(absence, absence.to_string()),
+                    Ok(()) => Peer::Absent(error.to_string()),
                     Err(doubt) => Peer::Unidentified(format!("{doubt}; the first attempt failed with: {error}")),
                 }
             }
@@ -211,11 +204,11 @@ async fn query(
 fn identify(reply: Result<admin::Configuration, ConnectError>, cluster_id: u64, announcement: &str) -> Peer {
     match reply {
         Ok(configuration) if configuration.cluster_id == cluster_id => Peer::Member(configuration),
-        Ok(other) => Peer::Absent(Absence::Stopped, format!("it belongs to cluster {:x}", other.cluster_id)),
+        Ok(other) => Peer::Absent(format!("it belongs to cluster {:x}", other.cluster_id)),
         Err(error) => match bootstrapping::reason_of(&error) {
             Some(reason) if reason == announcement => Peer::ThisProcess,
             Some(reason) if reason.starts_with(&bootstrapping::forced_prefix(cluster_id)) => Peer::Forced,
-            _ if bootstrapping::is_announcement(&error) => Peer::Absent(Absence::Stopped, error.to_string()),
+            _ if bootstrapping::is_announcement(&error) => Peer::Absent(error.to_string()),
             _ => Peer::Unidentified(error.to_string()),
         },
     }
@@ -225,42 +218,33 @@ fn identify(reply: Result<admin::Configuration, ConnectError>, cluster_id: u64, 
 fn find_conflict(peers: &Peers, own_id: MemberId, stored_urls: &[String], advertised: &[String]) -> Option<Conflict> {
     let is_own = |url: &String| advertised.contains(url) || matches!(peers.get(url), Some(Peer::ThisProcess));
     let is_running =
-        |member: &&admin::Member| member.peer_urls.iter().any(|url| matches!(peers.get(url), Some(Peer::Member(_))));
-    let is_silent = |member: &&admin::Member| {
-        let is_silent_at = |url: &String| matches!(peers.get(url), Some(Peer::Absent(Absence::Silent, _)));
-        member.id != own_id && !is_running(member) && member.peer_urls.iter().any(is_silent_at)
-    };
+        |member: &admin::Member| member.peer_urls.iter().any(|url| matches!(peers.get(url), Some(Peer::Member(_))));
     let is_replaced =
-        |member: &admin::Member| !is_running(&member) && member.peer_urls.iter().chain(&member.client_urls).any(is_own);
-    let is_in_place = stored_urls.iter().any(is_own);
-    let certain = peers.iter().find_map(|(url, peer)| match peer {
-        Peer::Member(known) => {
-            let is_listed = known.members.iter().any(|member| member.id == own_id);
-            let is_copy = is_listed && !known.members.iter().any(is_replaced);
-            let voters = known.members.iter().filter(|member| !member.learner);
-            // A joint configuration does not say which voters form its two majorities.
-            let quorum = if known.joint { 1 } else { voters.clone().count() / 2 + 1 };
-            let describe = |voter: &admin::Member| format!("{} ({})", voter.name, voter.peer_urls.join(","));
-            let running: Vec<String> = voters.clone().filter(is_running).map(describe).collect();
-            match running.len() {
-                _ if is_copy => None,
-                count if count >= quorum => Some(Conflict::Quorum(running.join(", "))),
-                count => {
-                    (count + voters.filter(is_silent).count() >= quorum).then(|| Conflict::PossibleQuorum(url.clone()))
-                }
-            }
-        }
-        Peer::Forced => is_in_place.then(|| Conflict::AlsoForced(url.clone())),
-        Peer::ThisProcess | Peer::Unidentified(_) | Peer::Absent(..) => None,
-    });
+        |member: &admin::Member| !is_running(member) && member.peer_urls.iter().chain(&member.client_urls).any(is_own);
+    let is_copy = |known: &admin::Configuration| {
+        known.members.iter().any(|member| member.id == own_id) && !known.members.iter().any(is_replaced)
+    };
+    let running: Vec<&str> = peers
+        .iter()
+        .filter(|(_, peer)| matches!(peer, Peer::Member(known) if !is_copy(known)))
+        .map(|(url, _)| url.as_str())
+        .collect();
+    if !running.is_empty() {
+        return Some(Conflict::Running(running.join(", ")));
+    }
+    if !stored_urls.iter().any(is_own) {
+        return None;
+    }
+    if let Some((url, _)) = peers.iter().find(|(_, peer)| matches!(peer, Peer::Forced)) {
+        return Some(Conflict::AlsoForced(url.clone()));
+    }
     // One such process is enough, because it may be the only member of a cluster that was forced before.
-    let possible = peers.iter().find_map(|(url, peer)| match peer {
-        Peer::Unidentified(error) if is_in_place && !is_own(url) => {
+    peers.iter().find_map(|(url, peer)| match peer {
+        Peer::Unidentified(error) if !is_own(url) => {
             Some(Conflict::Unidentified { url: url.clone(), error: error.clone() })
         }
         _ => None,
-    });
-    certain.or(possible)
+    })
 }
 
 #[cfg(test)]
@@ -287,24 +271,11 @@ mod tests {
     }
 
     #[test]
-    fn only_a_majority_of_the_voters_prevents_the_recovery() {
-        assert!(is_rejected(&configuration(&[1, 2, 3], &[]), &[2, 3], IN_PLACE));
-        assert!(!is_rejected(&configuration(&[1, 2, 3], &[4]), &[2, 4], IN_PLACE));
-        assert!(!is_rejected(&configuration(&[1, 2, 3, 4], &[]), &[2, 3], IN_PLACE));
-        assert!(is_rejected(&configuration(&[2], &[1]), &[2], IN_PLACE));
-        let joint = admin::Configuration { joint: true, ..configuration(&[1, 2, 3, 4], &[]) };
-        assert!(is_rejected(&joint, &[2, 3], IN_PLACE));
-    }
-
-    #[test]
-    fn a_running_member_conflicts_if_it_may_reach_a_quorum_that_this_machine_does_not() {
-        let conflict = |third: Absence| {
-            let peers = [Peer::Member(configuration(&[1, 2, 3], &[])), Peer::Absent(third, String::new())];
-            let peers = ["http://peer-2", "http://peer-3"].map(str::to_owned).into_iter().zip(peers).collect();
-            find_conflict(&peers, 1, &[], &[IN_PLACE.to_owned()])
-        };
-        assert_eq!(conflict(Absence::Silent), Some(Conflict::PossibleQuorum("http://peer-2".to_owned())));
-        assert_eq!(conflict(Absence::Stopped), None);
+    fn any_running_member_prevents_the_recovery() {
+        let known = configuration(&[1, 2, 3, 4, 5], &[6]);
+        assert!(is_rejected(&known, &[2], IN_PLACE));
+        assert!(is_rejected(&known, &[6], IN_PLACE));
+        assert!(!is_rejected(&known, &[], IN_PLACE));
     }
 
     #[test]
@@ -326,8 +297,8 @@ mod tests {
             peers.insert("http://alias".to_owned(), Peer::ThisProcess);
             find_conflict(&peers, 1, &stored, &["http://alias".to_owned()])
         };
-        let stopped = || Peer::Absent(Absence::Stopped, "refused".to_owned());
-        assert!(matches!(conflict([Peer::ThisProcess, running(), running()]), Some(Conflict::Quorum(_))));
+        let stopped = || Peer::Absent("refused".to_owned());
+        assert!(matches!(conflict([Peer::ThisProcess, running(), running()]), Some(Conflict::Running(_))));
         assert!(matches!(conflict([Peer::ThisProcess, Peer::Forced, stopped()]), Some(Conflict::AlsoForced(_))));
         assert_eq!(conflict([stopped(), Peer::Forced, stopped()]), None);
     }
