@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use quorate_api::Error as ApiError;
 use quorate_api::admin::DescribeRequest;
 use quorate_api::etcdserverpb as pb;
-use quorate_api::{Error as ApiError, MANAGED_USER_PREFIX};
 use quorate_core::auth::Auth;
 use quorate_core::changes::users_hash;
 use quorate_core::mvcc;
@@ -75,24 +75,30 @@ impl Leader<'_> {
         Ok(source.map(|source| source == (auth.is_enabled(), auth.revision())))
     }
 
-    /// Call it before revisions up to this one are applied, so that a managed user sees none that follows its revocation. If the users
-    /// have changed and cannot be copied, it closes the standby to its clients, and replication continues.
+    /// Call it before revisions up to this one are applied, so that a user neither sees one that follows its revocation, nor
+    /// outlasts it in a failover. If the users have changed and cannot be copied, it closes the standby to its clients, and replication
+    /// continues. An etcd source is not checked, because its users can only be copied with a snapshot.
     ///
     /// # Errors
     /// No member of the source that has this revision responds.
     pub(super) async fn await_users_at(&self, revision: i64) -> Result<(), Error> {
         let deadline = Instant::now() + USERS_TIMEOUT;
-        let has_managed_users = || self.store.auth().users().any(|name| name.starts_with(MANAGED_USER_PREFIX));
+        let has_users = || self.store.auth().users().next().is_some();
+        let is_checked = revision <= self.users_checked_at.load(Ordering::Relaxed);
         let mut source_hash = None;
-        while has_managed_users() && !standby::group(&self.role().state).denied {
+        while !is_checked && has_users() && !standby::group(&self.role().state).denied {
             // Replication must not depend on the source's quorum, or a failover would lose more.
             let request = DescribeRequest { serializable: true, ..Default::default() };
             let described = self.source.describe(request).await;
             let own_hash = users_hash(&self.store.auth());
             match described {
                 Ok(None) => break,
+                Ok(Some(info)) if info.revision >= revision && info.users_hash == own_hash => {
+                    self.users_checked_at.store(info.revision, Ordering::Relaxed);
+                    break;
+                }
                 Ok(Some(info)) if info.revision >= revision => {
-                    if source_hash.replace(info.users_hash).is_none() && info.users_hash != own_hash {
+                    if source_hash.replace(info.users_hash).is_none() {
                         tracing::info!(revision, "the source's users have changed; replication waits for their copy");
                     }
                 }

@@ -82,6 +82,7 @@ impl Replicator for Leader<'_> {
             self.step(Step::Verified(position)).await?;
         }
         self.are_users_unverified.fetch_or(depth == Depth::Full, Ordering::Relaxed);
+        self.users_checked_at.store(0, Ordering::Relaxed);
         self.verified.send_replace(Some(candidate));
         let (key, range_end) = ("\0".into(), "\0".into());
         let all = pb::WatchCreateRequest { key, range_end, start_revision, fragment: true, ..Default::default() };

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::time::{Duration, Instant};
 
 use quorate_core::log::Term;
@@ -41,6 +41,8 @@ pub struct Leader<'a> {
     pub copying_users: Mutex<()>,
     /// Ends the pause before the next copy of the users.
     pub users_changed: Notify,
+    /// The standby has all changes of the users up to this revision of the current watch, so a backlog needs only one check.
+    pub users_checked_at: AtomicI64,
 }
 
 impl Leader<'_> {

@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use prost::Message as _;
-use quorate_api::MANAGED_USER_PREFIX;
-use quorate_api::admin::{DescribeRequest, PromoteRequest, Promotion, StartRejoinRequest};
+use quorate_api::admin::{PromoteRequest, Promotion, StartRejoinRequest};
 use quorate_core::log::Term;
 use quorate_core::standby::{Phase, Step, group, rejection};
 
 use super::member_tasks::Tasks;
-use super::{NotPromoted, Primary, Source, SourceError, promote, propose_step, roles};
+use super::{NotPromoted, Primary, promote, propose_step, roles};
 use crate::state::call::Call;
 
 /// The source may be down.
@@ -72,20 +71,6 @@ pub(crate) async fn delete_users(primary: &Primary, names: &[String]) -> Result<
     propose_step(store, Call::internal(), store.status().term, Step::Users(message)).await?;
     tracing::info!(users = ?names, by = "the operator", "deleted users while the source is down or has no quorum");
     Ok(())
-}
-
-/// Whether the source has revoked or changed this managed user, which this standby has not copied yet. False for any other user, and if
-/// the source does not report its users.
-pub(super) async fn is_outdated_user(source: &Source, name: &str) -> Result<bool, SourceError> {
-    let auth = source.store.auth();
-    if !name.starts_with(MANAGED_USER_PREFIX) || source.has_users_of(&auth).await? != Some(false) {
-        return Ok(false);
-    }
-    let info = source.describe(DescribeRequest { with_users: true, ..Default::default() }).await?;
-    let (Some(current), Some(user)) = (info.and_then(|info| info.users), auth.to_user(name)) else { return Ok(false) };
-    let mut roles = user.roles.iter().filter_map(|role| auth.to_role(role));
-    Ok(!current.users.contains(&user.encode_to_vec().into())
-        || roles.any(|role| !current.roles.contains(&role.encode_to_vec().into())))
 }
 
 /// Whether this standby follows a source that reports the same users and roles now.

@@ -162,6 +162,7 @@ async fn lead_each_term(store: &Store, source: &Source, downloads: &Path) {
             used_leases: Default::default(),
             copying_users: Default::default(),
             users_changed: Default::default(),
+            users_checked_at: Default::default(),
         };
         // Nothing that was learned about one source holds for another, or after a reset.
         let source_of = |role: &Role| (role.state.source_cluster_id, standby::group(&role.state).resets);

@@ -16,7 +16,6 @@ use quorate_core::feature;
 use quorate_core::standby::{self, Phase, Step, forwarded};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::managed::is_outdated_user;
 use super::{Source, SourceError, propose_step};
 use crate::methods::OnStandby;
 use crate::state::call::Call;
@@ -187,7 +186,7 @@ impl Primary {
             let caught_up = async {
                 // The caller of this function authorizes the read, and reports invalid credentials.
                 let user = self.store.permissions(call).caller().await.unwrap_or_default().user;
-                let (revision, is_outdated) = tokio::join!(source.unfenced_revision(), is_outdated_user(source, &user));
+                let (revision, is_outdated) = tokio::join!(source.unfenced_revision(), source.is_outdated_user(&user));
                 match revision {
                     Ok(_) if is_outdated != Ok(false) => None,
                     Ok(revision) if revision < replicated => Some(Err(Rejection::Diverged.into())),
@@ -231,8 +230,10 @@ impl Primary {
         if store.auth().is_enabled() && may_use_lease(request) {
             self.linearizable(call).await?;
         }
-        if Box::pin(is_outdated_user(source, &caller.user)).await != Ok(false) {
-            return Ok(Attempt::NoEffect(ApiError::NoConnection));
+        match Box::pin(source.is_outdated_user(&caller.user)).await {
+            Ok(false) => {}
+            Ok(true) | Err(SourceError::Lost(_)) => return Ok(Attempt::NoEffect(ApiError::NoConnection)),
+            Err(error) => return failed_attempt(error),
         }
         let permitted = apply::permit(&store.auth(), &store.reader(call).served_view()?, caller, request);
         permitted.map_err(|error| store.health().client_error(error))??;
@@ -245,8 +246,7 @@ impl Primary {
                 let replicated = timeout_at(until, self.is_replicated(call, request, &response, revision, seen)).await;
                 if replicated == Ok(true) { Ok(Attempt::Done(response)) } else { Err(ApiError::Timeout) }
             }
-            Err(SourceError::Api(ApiError::Corrupt)) => Ok(Attempt::NoEffect(ApiError::Corrupt)),
-            Err(error) => final_error(error).map_or(Ok(Attempt::NoEffect(ApiError::NoConnection)), Err),
+            Err(error) => failed_attempt(error),
         }
     }
 
@@ -319,6 +319,13 @@ enum Attempt {
 fn may_use_lease(request: &Request) -> bool {
     matches!(request, Request::LeaseRevoke { .. } | Request::Txn(_))
         || matches!(request, Request::Put(put) if put.lease != 0)
+}
+
+fn failed_attempt(error: SourceError) -> Result<Attempt, ApiError> {
+    match error {
+        SourceError::Api(ApiError::Corrupt) => Ok(Attempt::NoEffect(ApiError::Corrupt)),
+        error => final_error(error).map_or(Ok(Attempt::NoEffect(ApiError::NoConnection)), Err),
+    }
 }
 
 /// The error for the client, or `None` if the request had no effect and may succeed if it is repeated.

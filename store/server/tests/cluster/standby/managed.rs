@@ -224,31 +224,34 @@ async fn a_fenced_primary_rejects_the_managed_users_whose_revocation_it_would_mi
 }
 
 #[tokio::test]
-async fn a_managed_user_cannot_use_a_standby_after_its_revocation() {
+async fn a_user_cannot_use_a_standby_after_its_revocation_nor_after_a_failover() {
     let dir = tempfile::tempdir().unwrap();
-    let (dir, source) = (dir.path(), quorate(dir.path(), 1).await.remove(0));
+    let (dir, mut source) = (dir.path(), quorate(dir.path(), 1).await.remove(0));
     source.until(|state| state.feature_level == state.known_feature_level).await;
-    let writer = |name: &str| ManagedUser { root: true, ..reader(name) };
-    let declare = |users| authorized(SetUsersRequest { users, unlisted: Vec::new() });
-    source.admin().set_users(declare(["app", "reader", "cache", "kept"].map(writer).into())).await.unwrap();
-    for command in ["user add root:pw", "user grant-role root root", "auth enable"] {
-        ctl(dir, &source, command);
+    for user in ["root", "app", "reader", "cache", "kept"] {
+        ctl(dir, &source, &format!("user add {user}:pw"));
+        ctl(dir, &source, &format!("user grant-role {user} root"));
     }
+    ctl(dir, &source, "auth enable");
     let copy = standby(dir, 1, std::slice::from_ref(&source), &["--standby-user=root:pw"]).remove(0);
-    let put = |user: &str| try_ctl(dir, &copy, &format!("--user=quorate.io/{user}:pw put {user} v")).0;
+    let revoke = |user: &str| ctl(dir, &source, &format!("--user=root:pw user delete {user}"));
+    let put = |user: &str| try_ctl(dir, &copy, &format!("--user={user}:pw put {user} v")).0;
     copy.until(|_| put("app")).await;
-    source.admin().set_users(declare(["reader", "cache", "kept"].map(writer).into())).await.unwrap();
+    revoke("app");
     assert!(!put("app"));
     assert!(put("kept"));
 
-    let get = |user: &str, options: &str| try_ctl(dir, &copy, &format!("--user=quorate.io/{user}:pw get {options}"));
+    let get = |user: &str, options: &str| try_ctl(dir, &copy, &format!("--user={user}:pw get {options}"));
     assert!(get("reader", "kept").0);
-    source.admin().set_users(declare(["cache", "kept"].map(writer).into())).await.unwrap();
+    revoke("reader");
     assert!(!get("reader", "kept").0);
 
     // A serializable read may be stale, but never sees a write that follows the revocation.
-    source.admin().set_users(declare(vec![writer("kept")])).await.unwrap();
+    revoke("cache");
     ctl(dir, &source, "--user=root:pw put later secret");
-    copy.until(|_| try_ctl(dir, &copy, "--user=root:pw get later --consistency=s").1.contains("secret")).await;
+    copy.until(|_| get("root", "later --consistency=s").1.contains("secret")).await;
+    source.kill();
     assert!(!get("cache", "later --consistency=s").0);
+    ctl(dir, &copy, "--user=root:pw promote --force");
+    assert_eq!(ctl(dir, &copy, "--user=root:pw user list"), "kept\nroot\n");
 }
