@@ -45,7 +45,7 @@ fn quorate() -> PathBuf {
 
 /// For how many seconds the load on etcd counts, and in how many rows: with QUORATE_TEST_LONG=1 (`make test-long`) as for Quorate.
 fn length_for_etcd() -> (&'static str, usize) {
-    if std::env::var_os("QUORATE_TEST_LONG").is_some() { LENGTH } else { ("5", 5) }
+    if quorate_testkit::is_long_run() { LENGTH } else { ("5", 5) }
 }
 
 /// A soak or a burst whose data are in the directory.
@@ -107,7 +107,7 @@ fn rows() -> Vec<&'static str> {
         "--workload put --clients 8 --members 5 --keys 20000 --floor",
         "--workload get,count --clients 8 --keys 31000 --value-bytes 8192",
     ];
-    if std::env::var_os("QUORATE_TEST_LONG").is_some() { long.to_vec() } else { vec![usual] }
+    if quorate_testkit::is_long_run() { long.to_vec() } else { vec![usual] }
 }
 
 #[test]

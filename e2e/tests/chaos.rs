@@ -19,7 +19,7 @@ const STRIKE_FOR: Duration = Duration::from_secs(30);
 /// Most machines restart each of three members several times in this time. With QUORATE_TEST_LONG=1 (`make test-long`)
 /// it runs for five minutes.
 fn restart_for() -> Duration {
-    Duration::from_secs(if std::env::var_os("QUORATE_TEST_LONG").is_some() { 300 } else { 30 })
+    Duration::from_secs(if quorate_testkit::is_long_run() { 300 } else { 30 })
 }
 
 /// Far below the memory of a member that kept everything that a follower lacks.

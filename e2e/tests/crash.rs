@@ -8,7 +8,7 @@ use quorate_e2e::crash::checker::Violation;
 use quorate_e2e::crash::{ELECTION, Fault, Plan, Report, run};
 
 fn rounds() -> u32 {
-    if std::env::var_os("QUORATE_TEST_LONG").is_some() { 30 } else { 5 }
+    if quorate_testkit::is_long_run() { 30 } else { 5 }
 }
 
 fn seed() -> u64 {

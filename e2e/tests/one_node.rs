@@ -40,7 +40,7 @@ async fn main() -> ExitCode {
         let stopped = stop_leaves_nothing(cluster, (10, 4), before.clone());
         runner.always("stopping_leaves_nothing_behind", stopped.boxed()).await;
     }
-    if std::env::var_os("QUORATE_TEST_LONG").is_some() {
+    if quorate_testkit::is_long_run() {
         let killed = killed_harness_leaves_nothing("killed", 1, (10, 4), before);
         runner.run("a_killed_harness_is_cleaned_up_from_its_folder_alone", killed.boxed()).await;
     }

@@ -14,7 +14,7 @@ async fn a_mixed_cluster_responds_like_etcd_and_its_members_stay_equal() {
     let setting = |name: &str| std::env::var(name).ok();
     let etcd =
         quorate_harness::cache_dir().join("tools/bin").join(setting("QUORATE_TEST_ETCD").unwrap_or("etcd".into()));
-    let (first, count) = if setting("QUORATE_TEST_LONG").is_some() { (generate::fresh_seed(), 96) } else { (0, 4) };
+    let (first, count) = if quorate_testkit::is_long_run() { (generate::fresh_seed(), 96) } else { (0, 4) };
     let first = setting("SEED").map_or(first, |seed| seed.parse().unwrap());
     println!("first seed {first}");
     let compare = async |seed: u64| {

@@ -38,7 +38,7 @@ async fn main() -> ExitCode {
     runner.run("a_base_is_named_by_its_url_and_changed", kustomized::remote().boxed()).await;
     let release = "a_release_runs_clusters_and_leaves_them_when_it_goes";
     runner.run(release, installed::from_install_to_uninstall(&helm).boxed()).await;
-    if std::env::var_os("QUORATE_TEST_LONG").is_some() {
+    if quorate_testkit::is_long_run() {
         let taken_over = "a_release_takes_over_from_the_manifests_and_is_upgraded_and_rolled_back";
         runner.run(taken_over, installed::from_manifests_to_rollback(&helm).boxed()).await;
     }

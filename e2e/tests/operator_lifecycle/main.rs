@@ -136,7 +136,7 @@ async fn changes(runner: &mut Runner, world: &World) {
     runner.run("a_member_repairs_a_flipped_bit_on_its_pvc", self_repair::flipped_bit(world).boxed_local()).await;
     // These take minutes: a second server is built, Kubernetes has to declare a node lost, whole clusters are deleted
     // and recreated, and each backup is restored.
-    if std::env::var_os("QUORATE_TEST_LONG").is_some() {
+    if quorate_testkit::is_long_run() {
         runner
             .run(
                 "a_member_is_replaced_after_too_many_repairs_on_its_pvc",
@@ -186,7 +186,7 @@ async fn changes(runner: &mut Runner, world: &World) {
     runner.run("three_shrink_to_one_under_load", shrinking(world).boxed_local()).await;
     runner.run("the_only_member_is_not_replaced_when_that_is_asked_for", requests::rejected(world).boxed_local()).await;
     runner.run("deletion_leaves_nothing_when_that_is_asked_for", deletion(world).boxed_local()).await;
-    if std::env::var_os("QUORATE_TEST_LONG").is_some() {
+    if quorate_testkit::is_long_run() {
         runner
             .run("a_released_cluster_is_upgraded_and_rolled_back", released::there_and_back(world).boxed_local())
             .await;

@@ -127,9 +127,7 @@ fn run_seed(seed: u64) {
 fn every_command_that_succeeds_next_to_a_running_copy_matches_the_ledger() {
     match std::env::var("QUORATE_SEED") {
         Ok(seed) => run_seed(seed.parse().unwrap()),
-        Err(_) if std::env::var_os("QUORATE_TEST_LONG").is_some() => {
-            (0..SEEDS_LONG).for_each(|_| run_seed(rand::random()))
-        }
+        Err(_) if quorate_testkit::is_long_run() => (0..SEEDS_LONG).for_each(|_| run_seed(rand::random())),
         Err(_) => run_seed(1),
     }
 }

@@ -19,7 +19,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(50);
 const MEMORY_BYTES: u64 = 1 << 30;
 
 fn keys() -> usize {
-    if std::env::var_os("QUORATE_TEST_LONG").is_some() { KEYS_LONG } else { KEYS }
+    if quorate_testkit::is_long_run() { KEYS_LONG } else { KEYS }
 }
 
 /// Puts so many keys, attached to this lease.

@@ -26,7 +26,7 @@ async fn traced_cluster(members: usize) -> (Cluster, Receiver<otlp::Span>, Optio
     let own = listener.local_addr().unwrap().to_string();
     let (service, exported) = Collector::service();
     tokio::spawn(Server::builder().add_service(service).serve_with_incoming(TcpIncoming::from(listener)));
-    let real = std::env::var_os("QUORATE_TEST_LONG").map(|_| OtelCollector::forwarding_to(&own));
+    let real = quorate_testkit::is_long_run().then(|| OtelCollector::forwarding_to(&own));
     let address = format!("--distributed-tracing-address={}", real.as_ref().map_or(&own, |real| &real.address));
     (Cluster::start(members, &["--enable-distributed-tracing", &address]), exported, real)
 }

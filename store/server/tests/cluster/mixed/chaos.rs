@@ -81,7 +81,7 @@ async fn random_faults_and_migrations_lose_no_write() {
     for at in (0..3).filter(|at| !runs_etcd[*at]) {
         convert(&mut cluster[at]).await;
     }
-    let usual = if setting("QUORATE_TEST_LONG").is_some() { 900 } else { 15 };
+    let usual = if quorate_testkit::is_long_run() { 900 } else { 15 };
     let (ledger, end) = (
         Ledger::start(&cluster),
         Instant::now() + Duration::from_secs(setting("QUORATE_MIXED_SECONDS").unwrap_or(usual)),
