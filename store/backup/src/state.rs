@@ -1,7 +1,7 @@
 //! Reads the state at a restore's target, in the order that `quorate snapshot restore -` expects.
 
 use bytes::Bytes;
-use futures::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt};
+use futures::stream::{self, BoxStream, Stream, StreamExt};
 use prost::Message;
 use quorate_api::admin::state_block::Content;
 use quorate_api::admin::{StateBegin, StateBlock, StateEnd, StateRow, StateRows};
@@ -214,12 +214,23 @@ fn changes(
 ) -> impl Stream<Item = Result<StateBlock, Error>> + use<> {
     let read = stream::iter(log).map(move |stretch| {
         let archive = archive.clone();
-        async move { segment(&archive, &stretch).await }
+        async move { Ok((stretch, segment(&archive, &stretch).await?)) }
     });
-    read.buffered(READS_MAX).map_ok(move |contents| {
+    read.buffered(READS_MAX).map(move |read: Result<(RevisionRange, Contents), Error>| {
+        let ((stretch, contents), before) = (read?, reached);
         let rows = wanted(contents, &mut reached, end);
-        block(Content::Rows(StateRows { bucket: KEYS.to_owned(), rows }))
+        if skips_revision(before, &rows) {
+            let reason = "it lacks a revision: run `backup verify` to find it, and restore an earlier one";
+            return Err(Error::Seal(seal::Error::Damaged { path: stretch.path(), reason }));
+        }
+        Ok(block(Content::Rows(StateRows { bucket: KEYS.to_owned(), rows })))
     })
+}
+
+/// Every revision changes a key, so the rows after revision `before` must have each of the following ones.
+fn skips_revision(before: i64, rows: &[StateRow]) -> bool {
+    let mut revisions = rows.iter().map(|row| main_revision(&row.key));
+    revisions.try_fold(before, |last, revision| (revision - last <= 1).then_some(revision)).is_none()
 }
 
 #[cfg(test)]
@@ -229,6 +240,18 @@ mod tests {
 
     use super::*;
     use crate::log::Segment;
+
+    #[test]
+    fn a_log_must_have_every_revision_after_the_backup() {
+        let skips = |before, revisions: &[i64]| {
+            let row = |revision: &i64| StateRow { key: revision.to_be_bytes().to_vec().into(), value: Bytes::new() };
+            skips_revision(before, &revisions.iter().map(row).collect::<Vec<_>>())
+        };
+        assert_eq!(
+            [skips(4, &[]), skips(4, &[5, 5, 6]), skips(4, &[6]), skips(4, &[5, 7])],
+            [false, false, true, true]
+        );
+    }
 
     #[test]
     fn a_time_is_restored_from_the_prompt_shipper_and_no_change_is_restored_twice() {

@@ -38,6 +38,7 @@ pub struct Events {
     options: Options,
     key: Bytes,
     range_end: Bytes,
+    includes_v2_keys: bool,
     /// The start revision of the next stream.
     next_revision: i64,
     /// The store's revision when the stream started.
@@ -51,7 +52,23 @@ impl Events {
     /// `first_revision` is at least 1. No request is sent before [`Events::next`].
     pub fn new(client: &Client, options: &Options, key: Bytes, range_end: Bytes, first_revision: i64) -> Events {
         let (client, options) = (client.clone(), options.clone());
-        Events { client, options, key, range_end, next_revision: first_revision, began_at: 0, streams: 0, stream: None }
+        Events {
+            client,
+            options,
+            key,
+            range_end,
+            includes_v2_keys: false,
+            next_revision: first_revision,
+            began_at: 0,
+            streams: 0,
+            stream: None,
+        }
+    }
+
+    /// The events of all keys, including those that store v2 data.
+    pub(crate) fn of_all_keys(client: &Client, options: &Options, first_revision: i64) -> Events {
+        let all = || Bytes::from_static(&[0]);
+        Events { includes_v2_keys: true, ..Events::new(client, options, all(), all(), first_revision) }
     }
 
     /// Waits indefinitely for the next response with events. Fails when the server cancels the watch, with OUT_OF_RANGE
@@ -102,7 +119,11 @@ impl Events {
             None => {
                 // The watch lasts only as long as its request stream, so that stream never ends.
                 let requests = tokio_stream::once(self.create()).chain(tokio_stream::pending());
-                let response = self.client.watch().watch(require_leader(requests)).await?;
+                let mut request = require_leader(requests);
+                if self.includes_v2_keys {
+                    request.metadata_mut().insert(quorate_v2::layout::ALL_KEYS, MetadataValue::from_static("true"));
+                }
+                let response = self.client.watch().watch(request).await?;
                 self.stream.insert(response.into_inner())
             }
         };

@@ -70,6 +70,19 @@ fn await_downgrade(server: &Side, destination: &TestDestination) {
 }
 
 #[test]
+fn the_log_of_a_downgraded_cluster_has_its_v2_writes() {
+    let (server, destination) = (Side::quorate_with(new_dir("v2"), &["--enable-v2"]), TestDestination::dir());
+    await_downgrade(&server, &destination);
+    let _following = follow(&server, &destination, "a");
+    let port = server.address.rsplit(':').next().unwrap().parse().unwrap();
+    assert_eq!(quorate_testkit::http(port, "PUT /v2/keys/written?value=v", &[], "").status, 201);
+    put(&server, "b");
+    let restored = destination.restored_soon(&server, &[&format!("--to-revision={}", revision(&server))]);
+    let restored = Side::quorate_with(restored, &["--enable-v2"]);
+    assert_eq!(quorate_testkit::http_get(&restored.address, "/v2/keys/written").unwrap().0, 200);
+}
+
+#[test]
 fn a_forced_copy_of_a_downgraded_cluster_is_rejected() {
     let (mut server, dir) = (Side::quorate(), new_dir("copy"));
     let (with_timeline, without) = (TestDestination::dir(), TestDestination::dir());

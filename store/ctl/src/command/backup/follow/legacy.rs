@@ -3,7 +3,6 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use bytes::Bytes;
 use jiff::Timestamp;
 use quorate_api::admin::StateBegin;
 use quorate_api::etcdserverpb::WatchResponse;
@@ -108,8 +107,7 @@ impl Follower {
 
     /// Ships the changes after the shipper's revision, until the member no longer has the next ones.
     async fn ship(&mut self, archive: &Archive, mut shipper: Shipper, mut known: State) -> Result<(), Error> {
-        let all = || Bytes::from_static(&[0]);
-        let mut watch = Events::new(&self.client, &self.options, all(), all(), shipper.last() + 1);
+        let mut watch = Events::of_all_keys(&self.client, &self.options, shipper.last() + 1);
         let (sender, mut waiting) = mpsc::channel(WAITING_MAX);
         let (client, url) = (self.client.clone(), self.destination.url().to_owned());
         let read = async move {
