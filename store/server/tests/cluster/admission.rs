@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use quorate_api::admin::change_membership_request::Change;
 use quorate_api::admin::{self, Phase, Role};
+use quorate_api::etcdserverpb as pb;
 use quorate_core::{feature, membership};
 use quorate_testkit::{Member, TIMEOUT, authorized};
 use tonic::Code;
@@ -232,6 +233,29 @@ async fn rejections_name_their_cause() {
     let status = a.admin().raise_feature_level(raise(feature::KNOWN + 1)).await.unwrap_err();
     assert!(status.message().contains("is unknown to this version"), "{}", status.message());
     a.admin().raise_feature_level(raise(feature::KNOWN)).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_member_without_a_quorum_does_not_report_an_unknown_member_as_not_found() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = Member::static_cluster(dir.path(), 2);
+    members.iter_mut().for_each(Member::start);
+    members[0].put("k", "v").await;
+    let (cluster, id) = (members[0].cluster(), 7);
+    let errors = async || {
+        let update = pb::MemberUpdateRequest { id, peer_ur_ls: vec!["http://127.0.0.1:1".to_owned()] };
+        let [mut first, mut second, mut third] = [(); 3].map(|()| cluster.clone());
+        let (removed, updated, promoted) = tokio::join!(
+            first.member_remove(pb::MemberRemoveRequest { id }),
+            second.member_update(update),
+            third.member_promote(pb::MemberPromoteRequest { id })
+        );
+        [removed.unwrap_err(), updated.unwrap_err(), promoted.unwrap_err()].map(|status| status.code())
+    };
+    assert_eq!(errors().await, [Code::NotFound; 3]);
+    members[1].kill();
+    let errors = errors().await;
+    assert!(!errors.contains(&Code::NotFound), "{errors:?}");
 }
 
 fn of_owner(member: Member, uid: &str) -> Member {

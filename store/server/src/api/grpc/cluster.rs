@@ -69,10 +69,12 @@ impl cluster_server::Cluster for Cluster {
         request: Request<pb::MemberUpdateRequest>,
     ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
         let (call, pb::MemberUpdateRequest { id, peer_ur_ls }) = accept(request);
-        if self.store.membership().get(id).is_none() {
-            return Err(Error::MemberNotFound.into());
-        }
-        let change = Change::UpdatePeerUrls { id, peer_urls: peer_urls(&peer_ur_ls)? };
+        let peer_urls = match peer_urls(&peer_ur_ls) {
+            // etcd reports an unknown member first.
+            Err(_) if self.store.membership().get(id).is_none() => Err(Error::MemberNotFound),
+            urls => urls,
+        }?;
+        let change = Change::UpdatePeerUrls { id, peer_urls };
         let members = self.store.cluster(&call).change_membership(change).await?;
         Ok(Response::new(pb::MemberUpdateResponse { header: self.header(), members }))
     }

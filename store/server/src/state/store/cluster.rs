@@ -133,7 +133,18 @@ impl Cluster<'_> {
     /// An error of etcd's Cluster service.
     pub async fn change_membership(self, change: Change) -> Result<Vec<pb::Member>, ApiError> {
         let promotes = matches!(change, Change::Promote(_));
-        let changed = self.change_checked(change).await;
+        let known = self.store.membership();
+        let mut changed = self.change_checked(change.clone()).await;
+        // This member may have missed the change that makes the request valid.
+        if let Err(
+            ApiError::MemberNotFound | ApiError::MemberNotLearner | ApiError::PeerURLExist | ApiError::TooManyLearners,
+        ) = changed
+        {
+            self.store.reader(self.call).linearizable().await?;
+            if self.store.membership() != known {
+                changed = self.change_checked(change).await;
+            }
+        }
         if promotes {
             self.note_promotion(changed.as_ref().err());
         }
