@@ -66,6 +66,11 @@ pub fn cluster_id(headers: &HeaderMap) -> Option<u64> {
     id(headers, CLUSTER)
 }
 
+/// The cluster and the member that have sent a request.
+pub fn sender(headers: &HeaderMap) -> Option<(u64, MemberId)> {
+    cluster_id(headers).zip(id(headers, SENDER))
+}
+
 /// The hexadecimal ID in a header.
 pub(super) fn id(headers: &HeaderMap, name: &str) -> Option<u64> {
     member_id(headers.get(name)?.to_str().ok()?)

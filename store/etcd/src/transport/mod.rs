@@ -31,7 +31,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::codec::{self, Stream};
 use crate::message::{self, Message};
 pub use client::{body, fetch};
-pub use headers::{Identity, cluster_id};
+pub use headers::{Identity, cluster_id, sender};
 use writer::Writer;
 
 /// Concurrent requests to one peer, each on a separate connection.

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use super::{Error, discovery, join, lifecycle, peer_listeners, query_peers};
 use crate::config::{BootstrapMode, Config, InitialMember, Url, url::Scheme};
 use crate::net::tls::Plane;
-use crate::peer::handshake::Hello;
+use crate::peer::bootstrapping::Origin;
 use crate::storage::datadir::Directory;
 use crate::sys::rate_limit::RateLimit;
 
@@ -175,8 +175,9 @@ async fn configurations_of_peers(
     // A member that was added later shows that the cluster has run.
     let has_grown = Arc::new(AtomicBool::new(false));
     let (listed, seen) = (ids.clone(), has_grown.clone());
-    let observe = move |caller: &Hello| {
-        let is_added = caller.cluster_id == listed.cluster_id && listed.members.iter().all(|one| one.id != caller.from);
+    let observe = move |caller: Origin| {
+        let is_added =
+            caller.cluster_id == listed.cluster_id && listed.members.iter().all(|one| one.id != caller.member_id);
         seen.fetch_or(is_added, Ordering::Relaxed);
     };
     let mut listeners =

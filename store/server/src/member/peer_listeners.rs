@@ -6,7 +6,7 @@ use super::Error;
 use crate::config::Config;
 use crate::net::socket::{self, SocketFile};
 use crate::net::tls::Plane;
-use crate::peer::handshake::Hello;
+use crate::peer::bootstrapping::Origin;
 use crate::peer::{PeerListener, bootstrapping};
 
 /// Binds the peer listeners. Each is returned with whether it uses TLS.
@@ -22,7 +22,7 @@ pub(super) async fn listen(config: &Config) -> Result<Vec<(PeerListener, bool)>,
 pub(super) async fn report_empty(
     config: &Config,
     tls: Option<&Plane>,
-    observe: impl Fn(&Hello) + Clone + Send + Sync + 'static,
+    observe: impl Fn(Origin) + Clone + Send + Sync + 'static,
 ) -> JoinSet<()> {
     reject_all(config, tls, bootstrapping::REASON, observe).await
 }
@@ -32,7 +32,7 @@ pub(super) async fn reject_all(
     config: &Config,
     tls: Option<&Plane>,
     reason: &str,
-    observe: impl Fn(&Hello) + Clone + Send + Sync + 'static,
+    observe: impl Fn(Origin) + Clone + Send + Sync + 'static,
 ) -> JoinSet<()> {
     let serve = |(listener, is_tls): (PeerListener, bool)| {
         bootstrapping::serve(listener, tls.filter(|_| is_tls).cloned(), reason.to_owned(), observe.clone())

@@ -1,7 +1,14 @@
 //! Responds to peers while this member's data directory is empty. Members that bootstrap a cluster together then need not wait for one of
 //! them to turn out to have data. A start with `--force-new-cluster` announces itself in the same way.
 
-use super::handshake::{self, Hello};
+use std::io;
+
+use hyper::body::Incoming;
+use hyper_util::rt::TokioIo;
+use quorate_core::log::MemberId;
+use quorate_etcd::transport;
+
+use super::handshake;
 use super::incoming::{self, Caller, PeerListener};
 use crate::net::tls::Plane;
 
@@ -9,6 +16,13 @@ use crate::net::tls::Plane;
 pub(crate) const REASON: &str = "this member has an empty data directory, and has not bootstrapped a cluster yet";
 /// Identifies the reason of a member that is starting with `--force-new-cluster`. Callers match it too.
 const FORCED: &str = "is starting with --force-new-cluster; start ID";
+
+/// The member that has opened a connection. Both IDs are 0 for a query of the configuration.
+#[derive(Clone, Copy)]
+pub(crate) struct Origin {
+    pub cluster_id: u64,
+    pub member_id: MemberId,
+}
 
 /// How the reason of such a member begins. A random ID follows it, by which a process recognizes its own listeners.
 pub(crate) fn forced_prefix(cluster_id: u64) -> String {
@@ -20,7 +34,7 @@ pub(crate) async fn serve(
     listener: PeerListener,
     tls: Option<Plane>,
     reason: String,
-    observe: impl Fn(&Hello) + Clone + Send + Sync + 'static,
+    observe: impl Fn(Origin) + Clone + Send + Sync + 'static,
 ) {
     incoming::accept_all(listener, move |caller| {
         let (tls, reason, observe) = (tls.clone(), reason.clone(), observe.clone());
@@ -37,10 +51,24 @@ async fn respond(
     caller: Caller,
     tls: Option<&Plane>,
     reason: &str,
-    observe: impl Fn(&Hello),
+    observe: impl Fn(Origin),
 ) -> Result<(), handshake::Error> {
-    let mut stream = incoming::accept_tls(caller.into_stream()?.0, tls, 0).await?;
-    observe(&handshake::receive(&mut stream).await?);
+    let stream = incoming::accept_tls(caller.into_stream()?.0, tls, 0).await?;
+    let (mut stream, is_http) = incoming::detect_http(stream).await?;
+    if is_http {
+        // etcd's protocol gets no response, as from a port on which nothing runs yet.
+        let respond = |request: http::Request<Incoming>| {
+            if let Some((cluster_id, member_id)) = transport::sender(request.headers()) {
+                observe(Origin { cluster_id, member_id });
+            }
+            std::future::ready(Err::<http::Response<String>, _>(io::Error::from(io::ErrorKind::Unsupported)))
+        };
+        let builder = hyper::server::conn::http1::Builder::new();
+        let _ = builder.serve_connection(TokioIo::new(stream), hyper::service::service_fn(respond)).await;
+        return Ok(());
+    }
+    let hello = handshake::receive(&mut stream).await?;
+    observe(Origin { cluster_id: hello.cluster_id, member_id: hello.from });
     Ok(handshake::reject(&mut stream, reason).await?)
 }
 

@@ -101,15 +101,20 @@ where
     }
 }
 
+/// Returns the stream, and whether the caller speaks HTTP, as etcd does.
+pub(super) async fn detect_http(stream: Stream) -> io::Result<(Stream, bool)> {
+    // All later reads bypass a buffer of one byte.
+    let mut buffered = BufReader::with_capacity(1, stream);
+    // GET, POST or PUT. The handshake starts with another letter.
+    let is_http = matches!(buffered.fill_buf().await?, b"G" | b"P");
+    Ok((Box::new(buffered), is_http))
+}
+
 async fn connection(caller: Caller, tls: bool, peers: Peers) -> Result<(), handshake::Error> {
     let ((stream, socket), local) = (caller.into_stream()?, peers.local());
     let accepted = with_handshake_timeout(async {
         let stream = accept_tls(stream, local.tls.as_ref().filter(|_| tls), local.member_id).await?;
-        // All later reads bypass a buffer of one byte.
-        let mut buffered = BufReader::with_capacity(1, stream);
-        // GET, POST or PUT. The handshake starts with another letter.
-        let is_http = matches!(buffered.fill_buf().await?, b"G" | b"P");
-        let mut stream: Stream = Box::new(buffered);
+        let (mut stream, is_http) = detect_http(stream).await?;
         if is_http {
             if peers.etcd_transport().is_some() {
                 return Ok((stream, None));

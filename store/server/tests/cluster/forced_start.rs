@@ -141,6 +141,42 @@ async fn the_rejection_outlasts_a_kill_during_the_check_and_a_start_that_finds_n
 }
 
 #[tokio::test]
+async fn it_is_rejected_next_to_another_cluster_at_the_url_of_a_peer() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = three(dir.path()).await;
+    members.iter_mut().for_each(Member::kill);
+    let other = members.remove(2);
+    std::fs::remove_dir_all(other.data_dir()).unwrap();
+    let alone = format!("--initial-cluster={}={}", other.name, other.peer_url());
+    let _other = started(vec![other.with_flag(&alone)]).await;
+    assert_start_rejected(&mut members.remove(0).with_flag(FLAG), "a member may be running at").await;
+}
+
+#[tokio::test]
+async fn it_is_rejected_next_to_a_member_that_connects_although_its_url_refuses_connections() {
+    for is_etcd in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut members = Member::static_cluster(dir.path(), 2);
+        let start = |member: &mut Member| if is_etcd { member.start_etcd(&[]) } else { member.start() };
+        members.iter_mut().for_each(start);
+        members[0].put("first", "v").await;
+        members.iter_mut().for_each(Member::kill);
+        let mut hidden = members.remove(1);
+        hidden.move_elsewhere();
+        start(&mut hidden);
+        if is_etcd {
+            // Each start opens two streams.
+            eventually(&hidden, || hidden.log().matches("started stream reader with remote peer").count() > 2).await;
+        } else {
+            hidden.until(|state| state.leaderless).await;
+        }
+        let mut stray = members.remove(0).with_flag(FLAG);
+        assert_start_rejected(&mut stray, "the member ").await;
+        assert!(stray.log().contains("it has connected to this one"), "{}", stray.log());
+    }
+}
+
+#[tokio::test]
 async fn a_copy_at_other_urls_starts_next_to_the_quorum() {
     let dir = tempfile::tempdir().unwrap();
     let mut members = three(dir.path()).await;

@@ -1,12 +1,13 @@
 //! Decides whether a start with `--force-new-cluster` recovers this member. The new cluster keeps the cluster ID and this member's URLs, so
 //! next to a running quorum, clients would write to two clusters. The other members are therefore queried before anything changes. Any member
-//! that responds prevents the start, because it may form a quorum with members that this machine cannot reach. The query cannot detect a
+//! that responds, or connects, prevents the start, because it may form a quorum with members that this machine cannot reach. The query cannot detect a
 //! quorum behind a partition, or one that starts later; `core::membership::removal` handles those.
 //!
 //! A forced member announces itself on its peer listeners from before its query until it runs Raft. Of two that start concurrently, at
 //! least one therefore finds the other.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -23,6 +24,9 @@ use crate::storage::datadir::{Directory, ForceRejection};
 
 /// A query that fails before its timeout is repeated once, because a forced member rebinds its listeners when it starts Raft.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// How long the check waits for members that it cannot reach, but that reach this one. They dial every 100 ms, and TCP repeats an
+/// unanswered SYN after a second.
+const LISTEN_DURATION: Duration = Duration::from_millis(1_500);
 /// Bounds the URLs that responses can add to the query.
 const URLS_MAX: usize = 256;
 
@@ -31,6 +35,11 @@ const URLS_MAX: usize = 256;
 pub enum Conflict {
     #[error("other members are running at {0}. If the cluster has lost its quorum, stop them for the recovery")]
     Running(String),
+    #[error(
+        "the member {0:x} is running: it has connected to this one, but does not respond at its peer URLs. Check the firewall and the \
+         name server. If the cluster has lost its quorum, stop that member for the recovery"
+    )]
+    Connected(MemberId),
     #[error("the member at {0} is also starting with it")]
     AlsoForced(String),
     #[error(
@@ -51,7 +60,7 @@ enum Peer {
     /// Another process that is starting with the flag.
     Forced,
     ThisProcess,
-    /// Possibly a member: the process there is paused or rejects this member's certificate, or a local error has prevented the query.
+    /// Possibly a member: the process there is paused, rejects this member's certificate or has another cluster ID, or a local error has prevented the query.
     Unidentified(String),
     /// No member of this cluster is reachable there.
     Absent(String),
@@ -133,11 +142,24 @@ pub(in crate::member) async fn ensure_no_conflict(
     // Stored before the query, so that neither a crash nor a full disk can lose a rejection.
     wait::for_space(async || Ok(rejection.store(true)?), |_| ()).await?;
     let announcement = format!("{}{:x}", bootstrapping::forced_prefix(cluster_id), rand::random::<u64>());
-    let listeners = peer_listeners::reject_all(config, tls.as_ref(), &announcement, |_| ()).await;
+    let caller = Arc::new(OnceLock::new());
+    let first_caller = caller.clone();
+    let observe = move |origin: bootstrapping::Origin| {
+        if origin.cluster_id == cluster_id {
+            first_caller.get_or_init(|| origin.member_id);
+        }
+    };
+    let listeners = peer_listeners::reject_all(config, tls.as_ref(), &announcement, observe).await;
+    let listened = tokio::time::sleep(LISTEN_DURATION);
     let peers = query(config, tls.as_ref(), cluster_id, &announcement, urls).await;
     let advertised: Vec<String> =
         config.advertise_peer_urls.iter().chain(&config.advertise_client_urls).map(ToString::to_string).collect();
-    if let Some(conflict) = find_conflict(&peers, own_id, &stored_urls, &advertised) {
+    let mut conflict = find_conflict(&peers, own_id, &stored_urls, &advertised);
+    if conflict.is_none() {
+        listened.await;
+        conflict = caller.get().copied().map(Conflict::Connected);
+    }
+    if let Some(conflict) = conflict {
         return Err(Error::ForceRejected { conflict, marker: rejection.path() });
     }
     rejection.store(false)?;
@@ -204,7 +226,8 @@ async fn query(
 fn identify(reply: Result<admin::Configuration, ConnectError>, cluster_id: u64, announcement: &str) -> Peer {
     match reply {
         Ok(configuration) if configuration.cluster_id == cluster_id => Peer::Member(configuration),
-        Ok(other) => Peer::Absent(format!("it belongs to cluster {:x}", other.cluster_id)),
+        // It may have been restored from a backup of this cluster, and then has the same clients.
+        Ok(other) => Peer::Unidentified(format!("it belongs to the cluster {:x}", other.cluster_id)),
         Err(error) => match bootstrapping::reason_of(&error) {
             Some(reason) if reason == announcement => Peer::ThisProcess,
             Some(reason) if reason.starts_with(&bootstrapping::forced_prefix(cluster_id)) => Peer::Forced,
