@@ -272,7 +272,7 @@ impl Serving {
         let router = Arc::new(grpc::client_services(primary, &metrics, health, config));
         let pages = Arc::new(Pages::new(Arc::new(store.clone()), metrics));
         let gateway = config.gateway.then(|| Arc::new(Gateway::new(router.clone(), store.clone())));
-        let v2 = config.enable_v2.then(|| Arc::new(V2::new(router.clone(), store.clone())));
+        let v2 = config.enable_v2.then(|| Arc::new(V2::new(router.clone(), primary.clone())));
         if let Some(v2) = v2.clone() {
             tokio::spawn(self.stopping.clone().run_until_cancelled_owned(async move { v2.run().await }));
         }

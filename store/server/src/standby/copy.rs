@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use quorate_api::Error as ApiError;
-use quorate_api::admin::DescribeRequest;
+use quorate_api::admin::{ClusterInfo, DescribeRequest, SourceUsers};
 use quorate_api::etcdserverpb as pb;
 use quorate_core::auth::Auth;
 use quorate_core::changes::users_hash;
@@ -20,7 +20,7 @@ use super::snapshot::Snapshot;
 
 /// etcd reports a compaction to a watcher within 100 ms.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(3);
-/// Revisions wait this long for a change of the users. They must also be replicated if the source fails meanwhile.
+/// Revisions wait this long for a lagging member of the source, or for a snapshot with its users.
 const USERS_TIMEOUT: Duration = Duration::from_secs(5);
 const USERS_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
@@ -75,47 +75,61 @@ impl Leader<'_> {
         Ok(source.map(|source| source == (auth.is_enabled(), auth.revision())))
     }
 
-    /// Call it before revisions up to this one are applied, so that a user neither sees one that follows its revocation, nor
-    /// outlasts it in a failover. If the users have changed and cannot be copied, it closes the standby to its clients, and replication
-    /// continues. An etcd source is not checked, because its users can only be copied with a snapshot.
+    /// Call it before revisions up to this one are applied, so that a user neither sees one that follows its revocation, nor outlasts it in
+    /// a failover. etcd and earlier releases return their users only in a snapshot. etcd is therefore not checked. If the copy from an
+    /// earlier release takes long, the standby closes to its clients, and replication continues.
     ///
     /// # Errors
-    /// No member of the source that has this revision responds.
+    /// No member of the source that has this revision responds, or its users cannot be stored.
     pub(super) async fn await_users_at(&self, revision: i64) -> Result<(), Error> {
-        let deadline = Instant::now() + USERS_TIMEOUT;
-        let has_users = || self.store.auth().users().next().is_some();
-        let is_checked = revision <= self.users_checked_at.load(Ordering::Relaxed);
-        let mut source_hash = None;
-        while !is_checked && has_users() && !standby::group(&self.role().state).denied {
+        if revision <= self.users_checked_at.load(Ordering::Relaxed) || self.store.auth().users().next().is_none() {
+            return Ok(());
+        }
+        let (deadline, mut with_users) = (Instant::now() + USERS_TIMEOUT, false);
+        loop {
             // Replication must not depend on the source's quorum, or a failover would lose more.
-            let request = DescribeRequest { serializable: true, ..Default::default() };
-            let described = self.source.describe(request).await;
-            let own_hash = users_hash(&self.store.auth());
-            match described {
-                Ok(None) => break,
-                Ok(Some(info)) if info.revision >= revision && info.users_hash == own_hash => {
-                    self.users_checked_at.store(info.revision, Ordering::Relaxed);
-                    break;
+            let request = DescribeRequest { serializable: true, with_users, ..Default::default() };
+            let describe = |session: Arc<Session>| async move { Ok((session.describe(request).await?, session)) };
+            let (Some(info), session) = self.source.with_session(describe).await? else { return Ok(()) };
+            let (source_revision, is_late) = (info.revision, Instant::now() >= deadline);
+            if source_revision < revision {
+                if is_late {
+                    return Err(SourceError::Lost("its member lags".to_owned()).into());
                 }
-                Ok(Some(info)) if info.revision >= revision => {
-                    if source_hash.replace(info.users_hash).is_none() {
-                        tracing::info!(revision, "the source's users have changed; replication waits for their copy");
-                    }
-                }
-                Err(error) if source_hash.is_none() => return Err(error.into()),
-                // The member lags, or the source has failed since it reported the change.
-                Ok(Some(_)) | Err(_) => {}
-            }
-            match (source_hash, Instant::now() >= deadline) {
-                (Some(hash), _) if hash == own_hash => break,
-                (Some(_), true) => return self.step(Step::Denied(true)).await,
-                (Some(_), false) => self.users_changed.notify_one(),
-                (None, true) => return Err(SourceError::Lost("its member lags".to_owned()).into()),
-                (None, false) => {}
+            } else if self.catch_up_with_users(info, &session).await? {
+                self.users_checked_at.store(source_revision, Ordering::Relaxed);
+                return Ok(());
+            } else if !with_users {
+                with_users = true;
+                continue;
+            } else if standby::group(&self.role().state).denied {
+                return Ok(());
+            } else if is_late {
+                return self.step(Step::Denied(true)).await;
+            } else {
+                self.users_changed.notify_one();
             }
             tokio::time::sleep(USERS_POLL_INTERVAL).await;
         }
-        Ok(())
+    }
+
+    /// Stores the users of a member of the source if they are newer. Returns whether the standby then has all changes that the member has.
+    async fn catch_up_with_users(&self, info: ClusterInfo, session: &Arc<Session>) -> Result<bool, Error> {
+        if info.users_hash == users_hash(&self.store.auth()) {
+            return Ok(true);
+        }
+        let Some(users) = info.users else { return Ok(false) };
+        // Only the caller could verify another session, so this must not wait.
+        if !self.verified.borrow().as_ref().is_some_and(|verified| Arc::ptr_eq(&verified.session, session)) {
+            return Err(Error::Unverified);
+        }
+        let _users = self.copying_users.lock().await;
+        let auth = self.store.auth();
+        if users.revision > auth.revision() {
+            return self.store_users(users, true).await.map(|()| true);
+        }
+        let is_ahead = users.revision < auth.revision() && !self.are_users_unverified.load(Ordering::Relaxed);
+        Ok(is_ahead || info.users_hash == users_hash(&auth))
     }
 
     /// Closes the standby to its clients while a change of the users cannot be copied, because it may have revoked access.
@@ -168,13 +182,18 @@ impl Leader<'_> {
                 blocking(move || snapshot.users()).await?
             }
         };
-        if self.are_users_unverified.load(Ordering::Relaxed) || users.revision <= auth.revision() {
+        self.store_users(users, is_quorate).await?;
+        self.are_users_unverified.fetch_and(!self.source.is_current(&session), Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// The caller must hold `copying_users`.
+    async fn store_users(&self, users: SourceUsers, is_quorate: bool) -> Result<(), Error> {
+        if self.are_users_unverified.load(Ordering::Relaxed) || users.revision <= self.store.auth().revision() {
             self.preserve_users(&users, is_quorate).await?;
         }
         tracing::info!(auth_revision = users.revision, enabled = users.enabled, "copying the source's users and roles");
-        self.step(Step::Users(users)).await?;
-        self.are_users_unverified.fetch_and(!self.source.is_current(&session), Ordering::Relaxed);
-        Ok(())
+        self.step(Step::Users(users)).await
     }
 
     /// Closes the standby to its clients while its source requires a login, and its own copy of the users does not. Never returns.

@@ -89,7 +89,7 @@ impl Primary {
         }
     }
 
-    /// After it returns, this member has every write that the primary acknowledged before the call, and every change of a managed caller.
+    /// After it returns, this member has every write that the primary acknowledged before the call, and every change of the caller's user.
     ///
     /// # Errors
     /// A timeout without a quorum here or in the source, or this cluster's data is not current.
@@ -100,6 +100,26 @@ impl Primary {
         }
         let until = call.deadline_within(self.store.request_timeout());
         Box::pin(timeout_at(until, self.catch_up_with_source(call, until))).await.unwrap_or(Err(ApiError::Timeout))
+    }
+
+    /// Waits until a standby has its source's version of this user. For callers that check permissions themselves.
+    ///
+    /// # Errors
+    /// A timeout, or the source rejects the standby.
+    pub async fn await_user(&self, call: &Call, name: &str) -> Result<(), ApiError> {
+        let wait = async {
+            while let Some(source) = self.source().filter(|_| self.store.standby().is_standby()) {
+                match source.is_outdated_user(name).await {
+                    Ok(false) => break,
+                    Ok(true) | Err(SourceError::Lost(_)) => {}
+                    Err(error) => final_error(error).map_or(Ok(()), Err)?,
+                }
+                sleep(RETRY_INTERVAL).await;
+            }
+            Ok(())
+        };
+        let until = call.deadline_within(self.store.request_timeout());
+        Box::pin(timeout_at(until, wait)).await.unwrap_or(Err(ApiError::Timeout))
     }
 
     /// Renews a lease. Returns its TTL in seconds, or 0 if the lease does not exist.

@@ -6,6 +6,7 @@ use std::process::Command;
 
 use quorate_api::etcdserverpb as pb;
 use quorate_api::etcdserverpb::watch_request::RequestUnion;
+use quorate_core::standby::Phase;
 use quorate_testkit::{Member, binary, http};
 use serde_json::Value;
 
@@ -262,6 +263,30 @@ async fn a_directory_above_the_memory_budget_neither_blocks_the_listing_of_its_p
     let deleted = call(&member, "DELETE", "/top/large?recursive=true");
     let index = &deleted["node"]["modifiedIndex"];
     assert_eq!(call(&member, "GET", &format!("/?wait=true&recursive=true&waitIndex={index}")), deleted);
+}
+
+#[tokio::test]
+async fn a_standby_rejects_the_writes_and_quorum_reads_of_a_user_that_its_source_has_revoked() {
+    // `u:u`.
+    const USER: &[&str] = &["Authorization: Basic dTp1"];
+    let dir = tempfile::tempdir().unwrap();
+    let source = cluster(&dir.path().join("source"), 1).await.remove(0);
+    source.until(|state| state.feature_level == quorate_core::feature::KNOWN).await;
+    call(&source, "PUT", "/key?value=v");
+    add_users(&source).await;
+    let root = |command: &str| ctl(&source, &format!("--user=root:root {command}").split(' ').collect::<Vec<_>>());
+    let from = format!("--standby-source={}", source.client_url());
+    let flags = [&from, "--standby-user=root:root", "--enable-v2"].map(str::to_owned);
+    let mut standby = Member::with_flags(dir.path(), "standby", &flags);
+    standby.start();
+    standby.until(|state| state.standby.as_ref().is_some_and(|standby| standby.phase() == Phase::Following)).await;
+    standby.listens().await;
+    for (method, rest) in [("PUT", "/key?value=w"), ("GET", "/key?quorum=true")] {
+        root("user grant-role u root");
+        standby.until(|_| call_as(&standby, USER, method, rest).0 == 200).await;
+        root("user revoke-role u root");
+        assert_eq!(call_as(&standby, USER, method, rest).0, 401, "{method}");
+    }
 }
 
 #[tokio::test]

@@ -27,6 +27,10 @@ use crate::sys::memory::{Charge, Part, ReadAllowance};
 /// A listing exists as nodes, as a JSON tree, and as text.
 const LISTING_COPIES: usize = 3;
 
+pub(super) fn now_ns() -> i64 {
+    i64::try_from(since_1970().as_nanos()).unwrap_or(i64::MAX)
+}
+
 /// A channel to this member's gRPC services.
 #[derive(Clone)]
 pub(super) struct Channel {
@@ -97,7 +101,7 @@ impl Backend for Client {
     }
 
     fn now_ns(&self) -> i64 {
-        i64::try_from(since_1970().as_nanos()).unwrap_or(i64::MAX)
+        now_ns()
     }
 
     fn access(&self, path: &Path, writes: bool) -> Access {

@@ -16,11 +16,11 @@ use quorate_api::etcdserverpb::watch_request::RequestUnion;
 use quorate_api::etcdserverpb::{self as pb};
 use quorate_api::mvccpb;
 use quorate_core::changes::ChangeLog;
-use quorate_v2::{Action, Backend, Code, Error, Event, Form, Get, Method, Request, Wait, Write, json};
+use quorate_v2::{Action, Code, Error, Event, Form, Get, Method, Request, Wait, Write, json};
 use tokio::sync::Mutex;
 use tonic::Streaming;
 
-use super::client::Client;
+use super::client::{Client, now_ns};
 use super::{JSON, V2, login, media_type};
 use crate::api::gateway::Json;
 use crate::state::call::Call;
@@ -77,13 +77,6 @@ async fn execute(
     body: &mut Incoming,
 ) -> Result<Response<Json>, Error> {
     v2.budget().admit(call.share())?;
-    let user = login::user(v2, call, parts, !matches!(method, Method::Get | Method::Head)).await?;
-    let client = Client::new(v2, call, Some(user), &parts.headers);
-    if v2.store.standby().is_standby() && !has_replicated_data(v2, &client).await? {
-        return Err(Code::RaftInternal.because(
-            "this cluster is a standby, and has no v2 data of its source: use the source until the promotion",
-        ));
-    }
     // Like Go, ignore other bodies.
     let has_form = matches!(method, Method::Put | Method::Post)
         && media_type(parts).eq_ignore_ascii_case("application/x-www-form-urlencoded");
@@ -91,7 +84,16 @@ async fn execute(
     let received = if has_form { Some(v2.receive(call, body, bytes_max).await?) } else { None };
     let query = parts.uri.query().unwrap_or_default();
     let form = Form::parse(received.as_ref().map_or(&[], |received| &received.bytes), query.as_bytes())?;
-    let (index, mut response) = match Request::parse(method, path.as_bytes(), &form, client.now_ns())? {
+    let request = Request::parse(method, path.as_bytes(), &form, now_ns())?;
+    let is_linearizable = matches!(request, Request::Write { .. } | Request::Get(Get { quorum: true, .. }));
+    let user = login::user_of_keys(v2, call, parts, is_linearizable).await?;
+    let client = Client::new(v2, call, Some(user), &parts.headers);
+    if v2.store.standby().is_standby() && !has_replicated_data(v2, &client).await? {
+        return Err(Code::RaftInternal.because(
+            "this cluster is a standby, and has no v2 data of its source: use the source until the promotion",
+        ));
+    }
+    let (index, mut response) = match request {
         Request::Get(request) => get(v2, &client, &request).await?,
         Request::Wait(request) => wait(v2, client, request).await?,
         Request::Write { write: request, omits_nodes } => {
@@ -136,7 +138,7 @@ async fn write(v2: &V2, client: &Client, write: &Write) -> Result<Event, Error> 
 async fn get(v2: &V2, client: &Client, get: &Get) -> Result<(i64, Response<Json>), Error> {
     let listing = quorate_v2::get(client, get).await;
     v2.store.metrics().v2.read(get.recursive, listing.is_ok());
-    let (listing, now_ns) = (listing?, client.now_ns());
+    let (listing, now_ns) = (listing?, now_ns());
     let (index, is_long) = (listing.index, listing.contents.len() > ENCODED_HERE_NODES_MAX);
     let encode = move || json::line(&json::Response::of_listing(&listing, now_ns));
     let body =

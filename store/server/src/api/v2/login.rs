@@ -41,13 +41,34 @@ fn basic(parts: &Parts) -> Option<(String, String)> {
 /// The user's name; empty if the request has no valid credentials, or authentication is disabled.
 ///
 /// # Errors
-/// Too many passwords are waiting to be verified, or `writes` is set and this member cannot catch up.
-pub(super) async fn user(v2: &V2, call: &Call, parts: &Parts, writes: bool) -> Result<String, ApiError> {
-    let store = &v2.store;
+/// Too many passwords are waiting to be verified, or `is_linearizable` is set and this member cannot catch up.
+pub(super) async fn user(v2: &V2, call: &Call, parts: &Parts, is_linearizable: bool) -> Result<String, ApiError> {
+    let health = v2.store.health();
     // A write is not authorized again when it is applied, so a lagging member must first learn the current users.
-    if writes && (!store.health().has_read_index() || store.health().known_lag() > 0) {
-        store.reader(call).linearizable().await?;
+    if is_linearizable && (!health.has_read_index() || health.known_lag() > 0) {
+        v2.store.reader(call).linearizable().await?;
     }
+    identify(v2, parts).await
+}
+
+/// Like `user`. On a standby, the user of a linearizable request must also be current in the source.
+pub(super) async fn user_of_keys(
+    v2: &V2,
+    call: &Call,
+    parts: &Parts,
+    is_linearizable: bool,
+) -> Result<String, ApiError> {
+    let name = user(v2, call, parts, is_linearizable).await?;
+    if !is_linearizable || !v2.store.standby().is_standby() {
+        return Ok(name);
+    }
+    v2.primary.await_user(call, &name).await?;
+    // The password may have changed during the wait.
+    identify(v2, parts).await
+}
+
+async fn identify(v2: &V2, parts: &Parts) -> Result<String, ApiError> {
+    let store = &v2.store;
     if !store.access().has_users() {
         return Ok(String::new());
     }

@@ -24,6 +24,7 @@ use quorate_v2::json;
 use crate::api::gateway::Json;
 use crate::api::grpc::{Router, Sent};
 use crate::api::http::discard;
+use crate::standby::Primary;
 use crate::state::call::Call;
 use crate::state::serving::{Operation, Rejection};
 use crate::state::store::Store;
@@ -39,6 +40,7 @@ const TEXT: &str = "text/plain; charset=utf-8";
 pub struct V2 {
     router: Arc<Router>,
     store: Store,
+    primary: Primary,
     locks: keys::Locks,
     passwords: login::Verified,
     stats: stats::Stats,
@@ -58,10 +60,11 @@ fn below<'p>(path: &'p str, route: &str) -> Option<&'p str> {
 }
 
 impl V2 {
-    pub(crate) fn new(router: Arc<Router>, store: Store) -> V2 {
+    pub(crate) fn new(router: Arc<Router>, primary: Primary) -> V2 {
         V2 {
             router,
-            store,
+            store: primary.store().clone(),
+            primary,
             locks: keys::Locks::new(),
             passwords: login::Verified::new(),
             stats: stats::Stats::new(),

@@ -125,7 +125,9 @@ async fn a_standby_deletes_a_revoked_user_while_its_source_has_no_quorum() {
 /// A standby of two members, which has received the write `later` when `stopped` of them stop. `is_revoked`: the user `app` was deleted
 /// before that write.
 async fn standby_with_a_received_write(dir: &Path, is_revoked: bool, stopped: usize) -> (Member, Vec<Member>) {
-    let source = quorate(dir, 2).await;
+    // A member without a quorum responds to the standby only until it notices the loss of its leader.
+    let source = restart_with(Member::static_cluster(&dir.join("source"), 2), "--election-timeout=20000");
+    source[0].put("first", "v").await;
     let declare = |users| authorized(SetUsersRequest { users, unlisted: Vec::new() });
     source[0].until(|state| state.feature_level == state.known_feature_level).await;
     source[0].admin().set_users(declare(vec![reader("app")])).await.unwrap();
@@ -152,15 +154,12 @@ async fn a_standby_with_managed_users_applies_what_a_source_without_a_quorum_has
 }
 
 #[tokio::test]
-async fn a_standby_that_cannot_copy_a_revocation_closes_before_it_applies_a_later_write() {
+async fn a_standby_copies_a_revocation_from_a_source_without_a_quorum_before_it_applies_a_later_write() {
     let dir = tempfile::tempdir().unwrap();
-    let (copy, source) = standby_with_a_received_write(dir.path(), true, 1).await;
-    // With default timeouts, the member that reported the change loses its leader and rejects further calls before the standby closes.
-    copy.until_logged("the source's users have changed").await;
-    source[0].pause();
-    until(&copy, |state| state.group.as_ref().is_some_and(|group| group.denied)).await;
-    source.iter().for_each(Member::resume);
+    let (copy, mut source) = standby_with_a_received_write(dir.path(), true, 1).await;
     copy.until(|_| try_ctl(dir.path(), &copy, "get later --consistency=s").1.contains("later\nv")).await;
+    source.iter_mut().for_each(Member::kill);
+    ctl(dir.path(), &copy, "promote --force");
     assert!(!ctl(dir.path(), &copy, "user list").contains("app"));
 }
 
