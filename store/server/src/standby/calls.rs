@@ -3,7 +3,6 @@
 
 use std::sync::{Arc, PoisonError};
 
-use prost::Message as _;
 use quorate_api::admin::{ClusterInfo, DescribeRequest, StandbyState};
 use quorate_api::etcdserverpb as pb;
 use quorate_api::etcdserverpb::auth_client::AuthClient;
@@ -183,22 +182,6 @@ impl Source {
     /// Whether the source has exactly these users and roles; `None` if it does not report their hash.
     pub(super) async fn has_users_of(&self, auth: &Auth) -> Result<Option<bool>, Error> {
         Ok(self.describe(DescribeRequest::default()).await?.map(|info| info.users_hash == users_hash(auth)))
-    }
-
-    /// Whether the source has revoked or changed this user, or enabled authentication, and this standby has not copied that yet. False if
-    /// the source does not report its users.
-    pub(super) async fn is_outdated_user(&self, name: &str) -> Result<bool, Error> {
-        let auth = self.store.auth();
-        if self.has_users_of(&auth).await? != Some(false) {
-            return Ok(false);
-        }
-        let info = self.describe(DescribeRequest { with_users: true, ..Default::default() }).await?;
-        let Some(current) = info.and_then(|info| info.users) else { return Ok(false) };
-        let Some(user) = auth.to_user(name) else { return Ok(current.enabled && !auth.is_enabled()) };
-        let mut roles = user.roles.iter().filter_map(|role| auth.to_role(role));
-        Ok(current.enabled != auth.is_enabled()
-            || !current.users.contains(&user.encode_to_vec().into())
-            || roles.any(|role| !current.roles.contains(&role.encode_to_vec().into())))
     }
 
     /// Returns the number of the source's members, and remembers their client URLs.

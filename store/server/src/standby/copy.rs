@@ -168,12 +168,13 @@ impl Leader<'_> {
             return Ok(());
         }
         let session = self.verified_session().await?;
-        // Either call is linearizable, so the snapshot is not from a lagging member.
-        let info = session.describe(DescribeRequest { with_users: true, ..Default::default() }).await?;
-        let is_quorate = info.is_some();
+        // Either call is linearizable, so the users are not from a lagging member.
+        let is_quorate = session.describe(DescribeRequest::default()).await?.is_some();
         if !is_quorate {
             session.revision().await?;
         }
+        let info =
+            session.describe(DescribeRequest { with_users: true, serializable: true, ..Default::default() }).await?;
         let users = match info.and_then(|info| info.users) {
             Some(users) => users,
             // etcd and earlier versions return password hashes only in a snapshot.

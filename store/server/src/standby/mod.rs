@@ -20,6 +20,7 @@ mod peer;
 mod primary;
 mod promotion;
 mod requests;
+mod revocation;
 pub(crate) mod roles;
 mod seed;
 mod session;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures::future::Either;
 use quorate_api::Error as ApiError;
+use quorate_api::admin::{ClusterInfo, DescribeRequest};
 use quorate_core::apply::{self, Response};
 use quorate_core::auth::Caller;
 use quorate_core::command::Request;
@@ -16,6 +17,7 @@ use quorate_core::feature;
 use quorate_core::standby::{self, Phase, Step, forwarded};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::roles;
 use super::{Source, SourceError, propose_step};
 use crate::methods::OnStandby;
 use crate::state::call::Call;
@@ -71,7 +73,7 @@ impl Primary {
     }
 
     /// Like `propose`, for a caller that is already identified.
-    pub async fn propose_for(&self, call: &Call, caller: Caller, request: Request) -> Result<Response, ApiError> {
+    pub async fn propose_for(&self, call: &Call, mut caller: Caller, request: Request) -> Result<Response, ApiError> {
         if self.source.is_none() || call.on_standby != OnStandby::Forward {
             return self.store.writer(call).propose_for(caller, request).await;
         }
@@ -85,6 +87,10 @@ impl Primary {
                 Attempt::Done(response) => return Ok(response),
                 Attempt::NoEffect(error) if Instant::now() + 2 * RETRY_INTERVAL >= until => return Err(error),
                 Attempt::NoEffect(_) => sleep(RETRY_INTERVAL).await,
+                Attempt::OutdatedUser => {
+                    self.await_user_until(&caller.user, until).await?;
+                    caller = self.store.permissions(call).caller().await?;
+                }
             }
         }
     }
@@ -102,11 +108,15 @@ impl Primary {
         Box::pin(timeout_at(until, self.catch_up_with_source(call, until))).await.unwrap_or(Err(ApiError::Timeout))
     }
 
-    /// Waits until a standby has its source's version of this user. For callers that check permissions themselves.
+    /// Waits until a standby has copied all revocations of this user. For callers that check permissions themselves.
     ///
     /// # Errors
     /// A timeout, or the source rejects the standby.
     pub async fn await_user(&self, call: &Call, name: &str) -> Result<(), ApiError> {
+        self.await_user_until(name, call.deadline_within(self.store.request_timeout())).await
+    }
+
+    async fn await_user_until(&self, name: &str, until: Instant) -> Result<(), ApiError> {
         let wait = async {
             while let Some(source) = self.source().filter(|_| self.store.standby().is_standby()) {
                 match source.is_outdated_user(name).await {
@@ -118,8 +128,20 @@ impl Primary {
             }
             Ok(())
         };
-        let until = call.deadline_within(self.store.request_timeout());
         Box::pin(timeout_at(until, wait)).await.unwrap_or(Err(ApiError::Timeout))
+    }
+
+    /// Describes this cluster. A linearizable request for the users returns those of the primary, which a standby may not have copied yet.
+    pub async fn describe(&self, call: &Call, request: DescribeRequest) -> Result<ClusterInfo, roles::Error> {
+        let mut info = roles::describe(&self.store, call, request).await?;
+        if let Some(source) = self.source().filter(|_| self.store.standby().is_standby())
+            && request.with_users
+            && !request.serializable
+        {
+            let failed = |error: SourceError| final_error(error).unwrap_or(ApiError::NoConnection);
+            info.users = source.primary_users().await.map_err(failed)?.or(info.users);
+        }
+        Ok(info)
     }
 
     /// Renews a lease. Returns its TTL in seconds, or 0 if the lease does not exist.
@@ -252,11 +274,18 @@ impl Primary {
         }
         match Box::pin(source.is_outdated_user(&caller.user)).await {
             Ok(false) => {}
-            Ok(true) | Err(SourceError::Lost(_)) => return Ok(Attempt::NoEffect(ApiError::NoConnection)),
+            Ok(true) => return Ok(Attempt::OutdatedUser),
+            Err(SourceError::Lost(_)) => return Ok(Attempt::NoEffect(ApiError::NoConnection)),
             Err(error) => return failed_attempt(error),
         }
         let permitted = apply::permit(&store.auth(), &store.reader(call).served_view()?, caller, request);
-        permitted.map_err(|error| store.health().client_error(error))??;
+        match permitted.map_err(|error| store.health().client_error(error))? {
+            // The users were copied during the checks above. Only a JWT keeps its auth revision.
+            Err(ApiError::AuthOldRevision) if store.permissions(call).caller().await? != *caller => {
+                return Ok(Attempt::OutdatedUser);
+            }
+            permitted => permitted?,
+        }
         let Role { revision: before, state, .. } = store.standby().role();
         let seen = (store.status_ref().feature_level >= feature::EPOCHS).then(|| standby::group(&state).lease_changes);
         match source.forward(request).await {
@@ -334,6 +363,8 @@ enum Attempt {
     Done(Response),
     /// The write may be repeated. The client gets this error if no time is left.
     NoEffect(ApiError),
+    /// Nothing was sent, because the users have changed. The caller must be identified again.
+    OutdatedUser,
 }
 
 fn may_use_lease(request: &Request) -> bool {

@@ -83,7 +83,7 @@ impl standby_server::Standby for Standby {
 
     async fn describe(&self, request: Request<api::DescribeRequest>) -> Result<Response<api::ClusterInfo>, Status> {
         let (call, request) = accept(request);
-        respond(roles::describe(self.primary.store(), &call, request).await)
+        respond(self.primary.describe(&call, request).await)
     }
 
     async fn newest_epoch(&self, _: Request<api::NewestEpochRequest>) -> Result<Response<api::Epoch>, Status> {

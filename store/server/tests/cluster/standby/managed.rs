@@ -254,3 +254,31 @@ async fn a_user_cannot_use_a_standby_after_its_revocation_nor_after_a_failover()
     ctl(dir, &copy, "--user=root:pw promote --force");
     assert_eq!(ctl(dir, &copy, "--user=root:pw user list"), "kept\nroot\n");
 }
+
+#[tokio::test]
+async fn a_standby_of_a_standby_rejects_what_the_primary_has_revoked_but_not_a_user_with_a_new_grant() {
+    let dir = tempfile::tempdir().unwrap();
+    let (dir, source) = (dir.path(), quorate(dir.path(), 1).await);
+    source[0].until(|state| state.feature_level == state.known_feature_level).await;
+    let root = |command: &str| ctl(dir, &source[0], &format!("--user=root:pw {command}"));
+    for command in ["user add root:pw", "user grant-role root root", "user add app:pw", "role add app"] {
+        ctl(dir, &source[0], command);
+    }
+    ctl(dir, &source[0], "auth enable");
+    for command in ["user grant-role app app", "role grant-permission app readwrite a"] {
+        root(command);
+    }
+    let flags = ["--standby-user=root:pw"];
+    let middle = standby(&dir.join("middle"), 1, &source, &flags);
+    let put = |member: &Member, key: &str| try_ctl(dir, member, &format!("--user=app:pw put {key} v"));
+    middle[0].until(|_| put(&middle[0], "a").0).await;
+    let last = standby(&dir.join("last"), 1, &middle, &flags).remove(0);
+    last.until(|_| put(&last, "a").0).await;
+
+    root("role grant-permission app readwrite b");
+    let (succeeded, output) = put(&last, "a");
+    assert!(succeeded, "{output}");
+    last.until(|_| put(&last, "b").0).await;
+    root("role revoke-permission app b");
+    assert!(!put(&last, "b").0);
+}
