@@ -20,7 +20,7 @@ use super::snapshot::Snapshot;
 
 /// etcd reports a compaction to a watcher within 100 ms.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(3);
-/// Revisions wait this long for a lagging member of the source, or for a snapshot with its users.
+/// Revisions wait this long for a lagging member of the source, or for a copy of its users.
 const USERS_TIMEOUT: Duration = Duration::from_secs(5);
 const USERS_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
@@ -76,8 +76,7 @@ impl Leader<'_> {
     }
 
     /// Call it before revisions up to this one are applied, so that a user neither sees one that follows its revocation, nor outlasts it in
-    /// a failover. etcd and earlier releases return their users only in a snapshot. etcd is therefore not checked. If the copy from an
-    /// earlier release takes long, the standby closes to its clients, and replication continues.
+    /// a failover. etcd and earlier releases are not checked, because they return their users only in a snapshot.
     ///
     /// # Errors
     /// No member of the source that has this revision responds, or its users cannot be stored.
@@ -91,23 +90,20 @@ impl Leader<'_> {
             let request = DescribeRequest { serializable: true, with_users, ..Default::default() };
             let describe = |session: Arc<Session>| async move { Ok((session.describe(request).await?, session)) };
             let (Some(info), session) = self.source.with_session(describe).await? else { return Ok(()) };
-            let (source_revision, is_late) = (info.revision, Instant::now() >= deadline);
-            if source_revision < revision {
-                if is_late {
-                    return Err(SourceError::Lost("its member lags".to_owned()).into());
+            let source_revision = info.revision;
+            if source_revision >= revision {
+                if self.catch_up_with_users(info, &session).await? {
+                    self.users_checked_at.store(source_revision, Ordering::Relaxed);
+                    return Ok(());
                 }
-            } else if self.catch_up_with_users(info, &session).await? {
-                self.users_checked_at.store(source_revision, Ordering::Relaxed);
-                return Ok(());
-            } else if !with_users {
-                with_users = true;
-                continue;
-            } else if standby::group(&self.role().state).denied {
-                return Ok(());
-            } else if is_late {
-                return self.step(Step::Denied(true)).await;
-            } else {
+                if !std::mem::replace(&mut with_users, true) {
+                    continue;
+                }
+                // The auth revisions do not show whose users are newer, so only a linearizable copy can decide.
                 self.users_changed.notify_one();
+            }
+            if Instant::now() >= deadline {
+                return Err(SourceError::Lost("its member lags, or its users cannot be copied".to_owned()).into());
             }
             tokio::time::sleep(USERS_POLL_INTERVAL).await;
         }

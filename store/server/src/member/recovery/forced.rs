@@ -1,7 +1,7 @@
 //! Decides whether a start with `--force-new-cluster` recovers this member. The new cluster keeps the cluster ID and this member's URLs, so
-//! next to a running quorum, clients would write to two clusters. The other members are therefore queried before anything changes. Any member
-//! that responds, or connects, prevents the start, because it may form a quorum with members that this machine cannot reach. The query cannot detect a
-//! quorum behind a partition, or one that starts later; `core::membership::removal` handles those.
+//! next to a running quorum, clients would write to two clusters. The other members are therefore queried before anything changes. Any
+//! member that responds or connects prevents the start, because it may form a quorum with members that this machine cannot reach. The check
+//! cannot detect a quorum behind a partition, or one that starts later; `core::membership::removal` handles those.
 //!
 //! A forced member announces itself on its peer listeners from before its query until it runs Raft. Of two that start concurrently, at
 //! least one therefore finds the other.
