@@ -28,6 +28,25 @@ pub(crate) async fn ensure_absent(url: &str, from: Option<IpAddr>) -> io::Result
         Some(Endpoint::Unix { path, .. }) => return probe_socket(&path).await,
         None => return Ok(()),
     };
+    probe_all(addresses, from).await
+}
+
+/// For a URL at which this process has reached itself: its name may also have the address of a peer.
+///
+/// # Errors
+/// The reason why a peer may be running at an address of another machine.
+pub(crate) async fn ensure_absent_elsewhere(url: &str, from: Option<IpAddr>) -> io::Result<()> {
+    let Some(Endpoint::Tcp { host, port, .. }) = Endpoint::parse(url) else { return Ok(()) };
+    let mut addresses = addresses_of(&host, port).await?;
+    // A single address leads to this process, possibly through NAT.
+    if addresses.len() == 1 {
+        return Ok(());
+    }
+    addresses.retain(|address| std::net::UdpSocket::bind((address.ip(), 0)).is_err());
+    probe_all(addresses, from).await
+}
+
+async fn probe_all(addresses: Vec<SocketAddr>, from: Option<IpAddr>) -> io::Result<()> {
     join_all(addresses.into_iter().map(|address| probe(address, from))).await.into_iter().collect()
 }
 

@@ -38,7 +38,7 @@ mod transit;
 
 pub use crate::compat::in_peer::*;
 pub use crate::telemetry::link::Link;
-pub(crate) use absence::ensure_absent;
+pub(crate) use absence::{ensure_absent, ensure_absent_elsewhere};
 pub use connection::{Error as ConnectError, Stream, connect, discover};
 pub(crate) use connection::{describe, etcd_configuration, etcd_versions, open_http};
 pub(crate) use converting::Converting;

@@ -157,6 +157,21 @@ async fn a_refusing_or_silent_address_does_not_count_while_another_address_of_th
 }
 
 #[tokio::test]
+async fn a_name_that_also_resolves_to_this_member_does_not_hide_its_other_addresses() {
+    let dir = tempfile::tempdir().unwrap();
+    let member = survivor(dir.path(), "peer.test").await;
+    let members =
+        format!("{}={},peer={}", member.name, member.peer_url(), member.peer_url().replace("127.0.0.1", "peer.test"));
+    let mut member = member.with_flag(&format!("--initial-cluster={members}"));
+    replace_in_etc(dir.path(), "hosts", "127.0.0.1 peer.test\n2001:db8::1 peer.test\n");
+    assert_start_rejected(&mut member, "a member may be running at http://peer.test").await;
+    delete_rejection(&member);
+    std::fs::write(dir.path().join("hosts"), "127.0.0.1 peer.test\n").unwrap();
+    member.start();
+    member.put("alone", "v").await;
+}
+
+#[tokio::test]
 async fn localhost_counts_as_a_stopped_peer_on_a_machine_without_ipv6() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = survivor(dir.path(), "localhost").await;

@@ -59,7 +59,8 @@ enum Peer {
     Member(admin::Configuration),
     /// Another process that is starting with the flag.
     Forced,
-    ThisProcess,
+    /// With the reason why a member may be running at another address of the same name.
+    ThisProcess(Option<String>),
     /// Possibly a member: the process there is paused, rejects this member's certificate or has another cluster ID, or a local error has prevented the query.
     Unidentified(String),
     /// No member of this cluster is reachable there.
@@ -171,7 +172,7 @@ pub(in crate::member) async fn ensure_no_conflict(
             Peer::Unidentified(error) | Peer::Absent(error) if !advertised.contains(url) => {
                 tracing::warn!(url, error, "this peer cannot be queried; make sure that it is not running")
             }
-            Peer::ThisProcess | Peer::Unidentified(_) | Peer::Absent(_) => {}
+            Peer::ThisProcess(_) | Peer::Unidentified(_) | Peer::Absent(_) => {}
         }
     }
     Ok(listeners)
@@ -203,7 +204,12 @@ async fn query(
                     Err(doubt) => Peer::Unidentified(format!("{doubt}; the first attempt failed with: {error}")),
                 }
             }
-            reply => identify(reply, cluster_id, announcement),
+            reply => match identify(reply, cluster_id, announcement) {
+                Peer::ThisProcess(_) => Peer::ThisProcess(
+                    peer::ensure_absent_elsewhere(&url, from).await.err().map(|doubt| doubt.to_string()),
+                ),
+                peer => peer,
+            },
         };
         (url, peer)
     };
@@ -229,7 +235,7 @@ fn identify(reply: Result<admin::Configuration, ConnectError>, cluster_id: u64, 
         // It may have been restored from a backup of this cluster, and then has the same clients.
         Ok(other) => Peer::Unidentified(format!("it belongs to the cluster {:x}", other.cluster_id)),
         Err(error) => match bootstrapping::reason_of(&error) {
-            Some(reason) if reason == announcement => Peer::ThisProcess,
+            Some(reason) if reason == announcement => Peer::ThisProcess(None),
             Some(reason) if reason.starts_with(&bootstrapping::forced_prefix(cluster_id)) => Peer::Forced,
             _ if bootstrapping::is_announcement(&error) => Peer::Absent(error.to_string()),
             _ => Peer::Unidentified(error.to_string()),
@@ -239,7 +245,7 @@ fn identify(reply: Result<admin::Configuration, ConnectError>, cluster_id: u64, 
 
 /// A copy of a data directory conflicts with nothing, unless it takes the address of a member.
 fn find_conflict(peers: &Peers, own_id: MemberId, stored_urls: &[String], advertised: &[String]) -> Option<Conflict> {
-    let is_own = |url: &String| advertised.contains(url) || matches!(peers.get(url), Some(Peer::ThisProcess));
+    let is_own = |url: &String| advertised.contains(url) || matches!(peers.get(url), Some(Peer::ThisProcess(_)));
     let is_running =
         |member: &admin::Member| member.peer_urls.iter().any(|url| matches!(peers.get(url), Some(Peer::Member(_))));
     let is_replaced =
@@ -263,7 +269,7 @@ fn find_conflict(peers: &Peers, own_id: MemberId, stored_urls: &[String], advert
     }
     // One such process is enough, because it may be the only member of a cluster that was forced before.
     peers.iter().find_map(|(url, peer)| match peer {
-        Peer::Unidentified(error) if !is_own(url) => {
+        Peer::Unidentified(error) | Peer::ThisProcess(Some(error)) if !advertised.contains(url) => {
             Some(Conflict::Unidentified { url: url.clone(), error: error.clone() })
         }
         _ => None,
@@ -317,12 +323,12 @@ mod tests {
             let stored = [1, 2, 3].map(|id| format!("http://peer-{id}"));
             let mut peers: Peers = stored.iter().cloned().zip(peers).collect();
             // `--initial-cluster` lists this URL.
-            peers.insert("http://alias".to_owned(), Peer::ThisProcess);
+            peers.insert("http://alias".to_owned(), Peer::ThisProcess(None));
             find_conflict(&peers, 1, &stored, &["http://alias".to_owned()])
         };
         let stopped = || Peer::Absent("refused".to_owned());
-        assert!(matches!(conflict([Peer::ThisProcess, running(), running()]), Some(Conflict::Running(_))));
-        assert!(matches!(conflict([Peer::ThisProcess, Peer::Forced, stopped()]), Some(Conflict::AlsoForced(_))));
+        assert!(matches!(conflict([Peer::ThisProcess(None), running(), running()]), Some(Conflict::Running(_))));
+        assert!(matches!(conflict([Peer::ThisProcess(None), Peer::Forced, stopped()]), Some(Conflict::AlsoForced(_))));
         assert_eq!(conflict([stopped(), Peer::Forced, stopped()]), None);
     }
 
