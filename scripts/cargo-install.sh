@@ -23,7 +23,9 @@ git add --all
 git -c user.name=test -c user.email=test@localhost -c commit.gpgsign=false commit --quiet --message sources
 # From here nothing of the sources but what cargo fetches has an effect.
 cd /
-echo "cargo-install: compiling RocksDB, quorate and quoratectl (half an hour on two cores)"
+echo "cargo-install: compiling RocksDB, quorate and quoratectl"
+# An optimized build takes over two CPU hours, which exceeds the timeout of a step.
+export CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_LTO=off
 env -u ROCKSDB_LIB_DIR -u ROCKSDB_STATIC -u CC -u CXX CARGO_TARGET_DIR="$work/target" \
   cargo install --locked --git "file://$work/quorate" --root "$work/installed" quorate quoratectl 2>&1 | tee "$work/output"
 grep -q 'RocksDB is compiled from its sources' "$work/output" || { echo "cargo-install: the output does not mention how long RocksDB takes" >&2; exit 1; }
